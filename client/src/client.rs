@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response};
 use tokio::time::Instant;
 use trandb_common::{
-    path,
+    Partitioning, path,
     wire::{
         cluster::{ClusterOverview, ClusterStatus, RecoveredGroup},
         slow::SlowRequests,
@@ -163,6 +163,18 @@ impl Client {
     /// Returns when the change is decided. [`cluster_overview`](Self::cluster_overview) shows its progress.
     pub async fn reshard(&self, count: u16) -> Result<(), Error> {
         let path = format!("/cluster/reshard?count={count}");
+        self.send_admin(&path).await
+    }
+
+    /// Like [`reshard`](Self::reshard), and keeps each partition of `partitioning` in one shard. Only the first doubling
+    /// of a single shard can choose the patterns. A later one may repeat them.
+    pub async fn reshard_with(&self, count: u16, partitioning: &Partitioning) -> Result<(), Error> {
+        if partitioning.is_empty() {
+            return self.reshard(count).await;
+        }
+        let patterns = partitioning.to_string();
+        let patterns = path::encode(&patterns);
+        let path = format!("/cluster/reshard?count={count}&partitions={patterns}");
         self.send_admin(&path).await
     }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use tokio::time::Instant;
-use trandb_common::{Key, wire::cluster::ClusterStatus};
+use trandb_common::{Key, Partitioning, wire::cluster::ClusterStatus};
 
 use crate::Endpoint;
 
@@ -32,6 +32,7 @@ pub(crate) struct LeaderCache {
 struct CacheState {
     /// The leader of each shard. Empty while nothing is known, or without a cluster.
     by_shard: Vec<Option<Arc<Endpoint>>>,
+    partitioning: Partitioning,
     refreshed_at: Option<Instant>,
     /// A leader failed or is missing, so the next refresh comes early.
     is_stale: bool,
@@ -56,7 +57,17 @@ impl LeaderCache {
     pub(crate) fn leader_of(&self, key: &Key) -> Option<Arc<Endpoint>> {
         let known = self.state();
         let count = NonZeroU16::new(u16::try_from(known.by_shard.len()).ok()?)?;
-        known.by_shard[usize::from(key.shard(count))].clone()
+        known.by_shard[usize::from(known.partitioning.shard(key.as_bytes(), count))].clone()
+    }
+
+    /// Returns the partition of the keys with `prefix`, if they have one.
+    pub(crate) fn partition_of(&self, prefix: &str) -> Option<Key> {
+        Key::new(self.state().partitioning.partition_of(prefix)?).ok()
+    }
+
+    /// Replaces the patterns. Those of a later release that this client cannot read count as none.
+    pub(crate) fn set_partitions(&self, patterns: &[String]) {
+        self.state().partitioning = Partitioning::new(patterns).unwrap_or_default();
     }
 
     /// Returns whether a refresh is due, and if so claims it: other callers get `false` until the

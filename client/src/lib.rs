@@ -154,9 +154,9 @@ pub use trandb_common::wire::diagnostics;
 /// The types returned by [`Client::slow_requests`].
 pub use trandb_common::wire::slow;
 pub use trandb_common::{
-    InvalidId, InvalidKey, InvalidTransaction, InvalidVersion, Key, KeyRange, Mutation, Outcome,
-    Problem, RangeVersion, Reason, SessionId, SnapshotId, TransactionBody, TransactionId,
-    TransactionOps, Ttl, Update, Value, ValueTooLarge, Version,
+    InvalidId, InvalidKey, InvalidPartitioning, InvalidTransaction, InvalidVersion, Key, KeyRange,
+    Mutation, Outcome, Partitioning, Problem, RangeVersion, Reason, SessionId, SnapshotId,
+    TransactionBody, TransactionId, TransactionOps, Ttl, Update, Value, ValueTooLarge, Version,
     transaction::{Check, Operations, Write},
     wire::{
         Limits, ListPage, ListedKey,

@@ -205,7 +205,10 @@ impl List {
                 self.reverse,
             )
         };
-        self.client.send(None, Effect::Read, request, page).await
+        self.client
+            .sender
+            .send_for_prefix(&self.prefix, Effect::Read, request, page)
+            .await
     }
 
     /// Returns one page of keys with their values, at one moment. A page may be shorter than the limit: only
@@ -221,7 +224,10 @@ impl List {
                 self.reverse,
             )
         };
-        self.client.send(None, Effect::Read, request, page).await
+        self.client
+            .sender
+            .send_for_prefix(&self.prefix, Effect::Read, request, page)
+            .await
     }
 
     /// Like [`stream`](Self::stream), with the value of each key. Outside a snapshot, two [pages](Self::values) are
@@ -256,7 +262,8 @@ impl List {
         .target("/count", false)?;
         let request = read_request(Method::GET, &target)?;
         self.client
-            .send(None, Effect::Read, request, response::parse_json)
+            .sender
+            .send_for_prefix(&self.prefix, Effect::Read, request, response::parse_json)
             .await
     }
 
@@ -272,7 +279,8 @@ impl List {
         let request = http::Request::delete(self.target(path::KEYS, true)?);
         let request = build_request(request, Bytes::new(), Effect::Write)?;
         self.client
-            .send(None, Effect::Write, request, response::parse_json)
+            .sender
+            .send_for_prefix(&self.prefix, Effect::Write, request, response::parse_json)
             .await
     }
 

@@ -71,14 +71,32 @@ impl Sender {
         self.send_via(leader, effect, request, deadline, read).await
     }
 
-    /// Returns the leader of `key`'s shard, if it is known and preferred. Starts a refresh in the
-    /// background when one is due.
+    /// Like [`send`](Self::send), for a request that concerns the keys with `prefix`.
+    pub(crate) async fn send_for_prefix<A>(
+        self: &Arc<Self>,
+        prefix: &str,
+        effect: Effect,
+        request: Request<Bytes>,
+        read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
+    ) -> Result<A, Error> {
+        let partition = self
+            .fresh_leaders()
+            .and_then(|leaders| leaders.partition_of(prefix));
+        self.send(partition.as_ref(), effect, request, read).await
+    }
+
+    /// Returns the leader of `key`'s shard, if it is known and preferred.
     fn leader_of(self: &Arc<Self>, key: &Key) -> Option<Arc<Endpoint>> {
+        self.fresh_leaders()?.leader_of(key)
+    }
+
+    /// Returns the leaders, if they are preferred. Starts a refresh in the background when one is due.
+    fn fresh_leaders(self: &Arc<Self>) -> Option<&LeaderCache> {
         let leaders = self.leaders.as_ref()?;
         if leaders.claim_refresh(Instant::now()) {
             tokio::spawn(Arc::clone(self).refresh_leaders());
         }
-        leaders.leader_of(key)
+        Some(leaders)
     }
 
     /// Sends one request. After a failure the next refresh uses the next endpoint.
@@ -95,7 +113,10 @@ impl Sender {
             .await
             .and_then(|response| response::parse_cluster(&response))
         {
-            Ok(overview) => leaders.update(&overview.report.status),
+            Ok(overview) => {
+                leaders.set_partitions(&overview.partitions);
+                leaders.update(&overview.report.status);
+            }
             Err(failure) if is_endpoint_failure(&failure.kind) => {
                 self.endpoints.fail_over(current);
             }

@@ -4,7 +4,10 @@ use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use http::Request;
-use trandb_common::wire::sessions::{LiveSession, SessionRequest};
+use trandb_common::{
+    ErrorCode,
+    wire::sessions::{LiveSession, SessionRequest},
+};
 
 use crate::{
     Client, Error, Reason, SessionId,
@@ -42,7 +45,26 @@ impl Client {
     /// Opens a [`Session`] that ends `ttl` after its last renewal. `ttl` is rounded up to whole seconds, and is at
     /// most a day. The request is retried like a read: a session whose response was lost has no keys, and expires.
     pub async fn open_session(&self, ttl: Duration) -> Result<Session, Error> {
-        let request = open_request("/sessions", &SessionRequest::new(Some(parse_ttl(ttl)?)))?;
+        self.send_opening(&SessionRequest::new(Some(parse_ttl(ttl)?)))
+            .await
+    }
+
+    /// Like [`open_session`](Self::open_session), in the shard of `partition`, which may be any key or prefix in it. While
+    /// the session is used only there, it needs no other shard. A text that lies in no partition has no effect.
+    pub async fn open_session_in(&self, partition: &str, ttl: Duration) -> Result<Session, Error> {
+        let mut options = SessionRequest::new(Some(parse_ttl(ttl)?));
+        options.partition = Some(partition.to_owned());
+        match self.send_opening(&options).await {
+            // A server of an earlier release has no partitions, and refuses the field.
+            Err(error) if error.code() == Some(ErrorCode::MalformedBody.as_str()) => {
+                self.open_session(ttl).await
+            }
+            opened => opened,
+        }
+    }
+
+    async fn send_opening(&self, options: &SessionRequest) -> Result<Session, Error> {
+        let request = open_request("/sessions", options)?;
         let sent_at = self.sender.clock.now();
         let opened: LiveSession = self
             .send(None, Effect::Read, request, response::parse_json)

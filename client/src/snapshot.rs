@@ -63,7 +63,8 @@ impl Client {
     /// Opens a [`Snapshot`] of the keys that start with `prefix`. It lasts `ttl`, rounded up to whole seconds, and at
     /// most a day.
     ///
-    /// Opening needs all shards and briefly pauses the writers of the prefix, so it is not for hot paths. It is
+    /// Opening needs all shards, unless the prefix lies in a partition.
+    /// It briefly pauses the writers of the prefix, so it is not for hot paths. It is
     /// retried like a read. A snapshot whose response was lost stays open for its `ttl`.
     pub async fn snapshot(
         &self,
@@ -73,7 +74,8 @@ impl Client {
         let options = SnapshotRequest::new(prefix, Some(parse_ttl(ttl)?));
         let request = open_request("/snapshots", &options)?;
         let opened: OpenedSnapshot = self
-            .send(None, Effect::Read, request, response::parse_json)
+            .sender
+            .send_for_prefix(&options.prefix, Effect::Read, request, response::parse_json)
             .await?;
         Ok(Snapshot {
             client: self.clone(),

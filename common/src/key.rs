@@ -65,7 +65,7 @@ impl Key {
     /// modulo the number of shards.
     ///
     /// Stable across versions, machines and languages. Clients may use it to find the node that
-    /// leads the shard.
+    /// leads the shard. A database with partitions uses [`Partitioning::shard`](crate::Partitioning::shard).
     pub fn shard(&self, shards: NonZeroU16) -> u16 {
         let shard = XxHash3_64::oneshot(self.as_bytes()) % u64::from(shards.get());
         u16::try_from(shard).unwrap_or_else(|_| unreachable!("less than a u16"))

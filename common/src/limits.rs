@@ -135,6 +135,12 @@ pub const SESSION_KEYS_MAX: usize = 1024;
 /// The most shards of a cluster.
 pub const SHARDS_MAX: u16 = 1024;
 
+/// The most patterns of a [`Partitioning`](crate::Partitioning). Each request compares its keys with all of them.
+pub const PARTITION_PATTERNS_MAX: usize = 16;
+
+/// The longest such pattern, in bytes.
+pub const PARTITION_PATTERN_BYTES_MAX: usize = 64;
+
 /// The most replicas of a shard.
 pub const REPLICAS_MAX: u8 = 9;
 

@@ -216,7 +216,7 @@ impl Predicates {
         checked.chain(read).chain(deleted)
     }
 
-    /// Whether there is a range. The transaction then needs all shards.
+    /// Whether there is a range. The transaction then needs all shards, unless each range lies in a partition.
     pub fn has_ranges(&self) -> bool {
         self.ranges().next().is_some()
     }

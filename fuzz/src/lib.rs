@@ -24,6 +24,7 @@ mod key;
 mod late_service;
 mod linearizability;
 mod mirror_state;
+mod partitioning;
 mod peer_frames;
 mod precondition;
 mod program;
@@ -49,6 +50,7 @@ pub use self::{
     late_service::PendingCounts,
     linearizability::linearizability,
     mirror_state::mirror_state,
+    partitioning::partitioning,
     peer_frames::peer_frames,
     precondition::version_and_etag,
     program::program,
@@ -74,6 +76,7 @@ pub const BODIES: [(&str, FuzzTarget); 20] = [
     ("key_path", key_path),
     ("linearizability", linearizability),
     ("mirror_state", mirror_state),
+    ("partitioning", partitioning),
     ("peer_frames", peer_frames),
     ("program", program),
     ("request", request),

@@ -42,7 +42,7 @@ impl InProcessServer {
         let config = line.config;
         let sizes = config.byte_limits().expect("the system reports its memory");
         let memory = Arc::new(MemoryBudget::new(sizes.memory_limit));
-        let local = LocalShards::new(config.shards(), new_epoch(), Arc::clone(&memory));
+        let local = LocalShards::new(config.layout(), new_epoch(), Arc::clone(&memory));
         let settings = Settings {
             limits: Limits::new(
                 sizes.memory_limit,

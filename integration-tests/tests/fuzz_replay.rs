@@ -151,6 +151,7 @@ replays! {
     key_path
     linearizability
     mirror_state
+    partitioning
     peer_frames
     program
     request

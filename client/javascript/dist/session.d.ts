@@ -8,6 +8,8 @@ export interface SessionOptions extends CallOptions {
     readonly ttl?: number;
     /** Whether the client renews it in the background, and ends it in its own `close`: `true` by default. */
     readonly keepAlive?: boolean;
+    /** A partition of the database, or any key or prefix in it. The session then lives in its shard. */
+    readonly partition?: string;
 }
 /** Returns the lease of a session, which is no part of its interface. */
 export declare function leaseOf(session: Session): Lease | undefined;

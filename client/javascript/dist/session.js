@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkHandle, signalOf, toTtl } from "./arguments.js";
+import { checkFields, checkHandle, checkPrefix, signalOf, toTtl } from "./arguments.js";
 import { TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
 import { readJson, readNothing } from "./response.js";
@@ -84,11 +84,13 @@ export async function openSession(context, options) {
   checkFields(options, [
     "ttl",
     "keepAlive",
+    "partition",
     "signal"
   ]);
-  const { ttl = 30, keepAlive = true, signal } = options;
+  const { ttl = 30, keepAlive = true, partition = "", signal } = options;
   const body = JSON.stringify({
-    ttl: toTtl(ttl)
+    ttl: toTtl(ttl),
+    partition: checkPrefix(partition, "A partition") || undefined
   });
   const sentAt = moment();
   // A session whose response was lost has no keys, and expires.

@@ -1,4 +1,4 @@
-import { type CallOptions, checkFields, checkHandle, signalOf, toTtl } from "./arguments.ts";
+import { type CallOptions, checkFields, checkHandle, checkPrefix, signalOf, toTtl } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { TranDBError, UnknownOutcomeError } from "./errors.ts";
 import { Lease } from "./lease.ts";
@@ -11,6 +11,8 @@ export interface SessionOptions extends CallOptions {
   readonly ttl?: number;
   /** Whether the client renews it in the background, and ends it in its own `close`: `true` by default. */
   readonly keepAlive?: boolean;
+  /** A partition of the database, or any key or prefix in it. The session then lives in its shard. */
+  readonly partition?: string;
 }
 
 const leases = new WeakMap<Session, Lease>();
@@ -97,9 +99,9 @@ export class Session {
 }
 
 export async function openSession(context: Context, options: SessionOptions): Promise<Session> {
-  checkFields(options, ["ttl", "keepAlive", "signal"]);
-  const { ttl = 30, keepAlive = true, signal } = options;
-  const body = JSON.stringify({ ttl: toTtl(ttl) });
+  checkFields(options, ["ttl", "keepAlive", "partition", "signal"]);
+  const { ttl = 30, keepAlive = true, partition = "", signal } = options;
+  const body = JSON.stringify({ ttl: toTtl(ttl), partition: checkPrefix(partition, "A partition") || undefined });
   const sentAt = moment();
   // A session whose response was lost has no keys, and expires.
   const read = readJson<{ session: string }>;

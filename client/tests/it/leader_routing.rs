@@ -20,7 +20,7 @@ fn two_leaders() -> Step {
             "voters": [1, 2], "changing": false, "lag": 0, "lagging": {}, "ready": true})
     };
     let status = json!({"clustered": true, "ready": true, "cluster": "x", "node": 1,
-        "map_version": 1, "members": [member(1, "b"), member(2, "c")],
+        "map_version": 1, "partitions": ["t/*/"], "members": [member(1, "b"), member(2, "c")],
         "groups": [group(0, 1), group(1, 2)]});
     respond(200, &["content-type: application/json"], status.to_string())
 }
@@ -62,6 +62,27 @@ async fn key_requests_go_to_shard_leader() {
     client.put(key_of(0), "v").await.expect("at b");
     client.list("").await.expect("at a: it concerns all shards");
     assert_eq!(script.order(), "aabcba");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_of_a_partition_go_to_its_leader() {
+    let page = respond(
+        200,
+        &["content-type: application/json"],
+        r#"{"keys":[],"next":null}"#,
+    );
+    let (script, client) = client(two_leaders(), (0..8).map(|_| found()).chain([page])).await;
+    for number in 0..8 {
+        client.get(format!("t/7/{number}")).await.expect("a value");
+    }
+    client.list("t/7/orders/").await.expect("a page");
+    let shard = Key::new("t/7/")
+        .expect("legal")
+        .shard(NonZeroU16::new(2).expect("not 0"));
+    assert_eq!(
+        script.order()[2..],
+        ["b", "c"][usize::from(shard)].repeat(9)
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,3 +82,13 @@ async fn reason_of_a_later_release_is_none() {
         assert_eq!((error.code(), error.reason()), (Some("conflict"), reason));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn server_without_partitions_gets_a_plain_opening() {
+    let script = Script::new([problem(ErrorCode::MalformedBody), live_after(0)]);
+    let client = script.configure(|builder| builder);
+    assert!(client.open_session_in("t/7/", TTL).await.is_ok());
+    let sent = script.sent();
+    assert_eq!(sent[0].request.body(), r#"{"ttl":30,"partition":"t/7/"}"#);
+    assert_eq!(sent[1].request.body(), r#"{"ttl":30}"#);
+}

@@ -148,6 +148,13 @@ pub struct ClusterOverview {
     /// a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_shards: Option<u16>,
+    /// The patterns of the partitions; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub partitions: Vec<String>,
+    /// The memory that one replica of each shard takes, in bytes, by the number of the shard. An element is `null` if
+    /// this node does not know it. Absent without a cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shard_bytes: Vec<Option<u64>>,
     /// The removed nodes that may still vote, lead and hold data; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<MemberStatus>,

@@ -21,12 +21,19 @@ pub struct SessionRequest {
     #[serde(deserialize_with = "crate::whole_number::optional")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 86_400))]
     pub ttl: Option<Ttl>,
+    /// A partition, or any key or prefix in it. The session then lives in the shard of that partition. A text that lies
+    /// in no partition has no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<String>,
 }
 
 impl SessionRequest {
     /// Creates the request.
     pub fn new(ttl: Option<Ttl>) -> Self {
-        Self { ttl }
+        Self {
+            ttl,
+            partition: None,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use tokio::{sync::mpsc, time::Instant};
+use trandb_common::Partitioning;
 use trandb_engine::ShardId;
 
 use super::{SharedState, host_name, spawn};
@@ -50,11 +51,11 @@ pub struct AdminQueues {
 
 impl AdminQueues {
     /// Opens the queue of a host, and spawns the task that serves it. The process of that host must
-    /// be the caller.
-    pub fn open(&mut self, host: usize, node: &Node) {
+    /// be the caller. Each doubling names `partitioning`.
+    pub fn open(&mut self, host: usize, node: &Node, partitioning: Partitioning) {
         let (queue, actions) = mpsc::unbounded_channel();
         self.queues.insert(host, queue);
-        spawn(run_admin_actions(node.clone(), actions));
+        spawn(run_admin_actions(node.clone(), partitioning, actions));
     }
 
     /// Closes the queue of a host, which ends its task.
@@ -92,9 +93,13 @@ impl AdminQueues {
 }
 
 /// Runs each action once. An action may fail, for example without a leader.
-async fn run_admin_actions(node: Node, mut actions: mpsc::UnboundedReceiver<AdminAction>) {
+async fn run_admin_actions(
+    node: Node,
+    partitioning: Partitioning,
+    mut actions: mpsc::UnboundedReceiver<AdminAction>,
+) {
     while let Some(action) = actions.recv().await {
-        let node = node.clone();
+        let (node, partitioning) = (node.clone(), partitioning.clone());
         spawn(async move {
             let deadline = Instant::now() + ACTION_TIMEOUT;
             let done = match action {
@@ -110,7 +115,7 @@ async fn run_admin_actions(node: Node, mut actions: mpsc::UnboundedReceiver<Admi
                     let count = node
                         .map()
                         .and_then(|map| map.layout().doublings().nth(doublings));
-                    node.reshard(count.unwrap_or(NonZeroU16::MIN), deadline)
+                    node.reshard(count.unwrap_or(NonZeroU16::MIN), partitioning, deadline)
                         .await
                 }
                 AdminAction::CompactLogs => {

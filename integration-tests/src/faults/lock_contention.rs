@@ -120,7 +120,7 @@ impl LockContention {
             }
             HeldLock::Key { key, shared } => {
                 let Ok(key) = Key::new(key) else { return };
-                let shard = route(&key, local.count());
+                let shard = route(&key, local.layout());
                 let (attempt, keys) = (AttemptId(number), [key]);
                 let (shared, exclusive) = if *shared {
                     (&keys[..], &[][..])

@@ -111,7 +111,16 @@ pub fn with_small_budgets(mut scenario: Scenario) -> Scenario {
     scenario
 }
 
-/// Like [`scenario`], with exactly these features.
+/// Gives the database of a program partitions.
+pub fn with_partitions(mut scenario: Scenario) -> Scenario {
+    if let Some(program) = &mut scenario.program {
+        program.partitions =
+            Program::draw_partitions(&mut Choices::Random(scenario.seed.rng("partitions")));
+    }
+    scenario
+}
+
+/// Like [`scenario`], with exactly these features, and without partitions.
 pub fn scenario_with(seed: Seed, features: &[Feature]) -> Scenario {
     let drawn = Program::draw(&mut Choices::Random(seed.rng("program")));
     let features = features.iter().copied().collect();
@@ -120,12 +129,13 @@ pub fn scenario_with(seed: Seed, features: &[Feature]) -> Scenario {
         Program {
             features,
             clients: drawn.clients.max(4),
+            partitions: Vec::new(),
             ..drawn
         },
     )
 }
 
-/// Draws a scenario with a short program for a server in real time, which has no tokens.
+/// Draws a scenario with a short program for a server in real time, which has no tokens and no partitions.
 pub fn real_scenario(seed: Seed) -> Scenario {
     let mut program = Program::draw(&mut Choices::Random(seed.rng("program")));
     program.features.remove(&Feature::Rights);
@@ -135,6 +145,7 @@ pub fn real_scenario(seed: Seed) -> Scenario {
         Program {
             clients: 4,
             pause_ms_max: 400,
+            partitions: Vec::new(),
             ..program
         },
     );
@@ -271,6 +282,7 @@ fn environment(
     Environment {
         tolerance,
         is_cluster,
+        has_partitions: !program.partitions.is_empty(),
         has_faults: !is_calm,
         has_restarts: scenario.restarts.is_some() || (is_cluster && !is_calm),
         has_short_pages: scenario.shard_faults.short_page_percent > 0,

@@ -1,6 +1,6 @@
 //! The single server of a scenario: its processes, with faults at their shards, and its disk if it restarts.
 
-use std::{num::NonZeroU16, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -16,6 +16,7 @@ use trandb_database::{
     shards::{BoxedShards, outcome_bytes},
     transactions::TransactionContext,
 };
+use trandb_engine::Layout;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
 use trandb_server::App;
 use trandb_simulation::write_journal;
@@ -185,10 +186,10 @@ impl Machine<'_> {
         let (scenario, mut tasks) = (self.scenario, JoinSet::new());
         let setup = &scenario.setup;
         let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
-        let count = setup.shards.try_into().expect("a scenario has shards");
+        let layout = scenario.founding_layout();
         let local = match &scenario.restarts {
-            None => LocalShards::new(count, setup.epoch, Arc::clone(&memory)),
-            Some(restarts) => self.load_shards(restarts, count, &memory, &mut tasks),
+            None => LocalShards::new(layout, setup.epoch, Arc::clone(&memory)),
+            Some(restarts) => self.load_shards(restarts, layout, &memory, &mut tasks),
         };
         let faults = FaultInjector::new(
             scenario.shard_faults.clone(),
@@ -218,7 +219,7 @@ impl Machine<'_> {
     fn load_shards(
         &self,
         restarts: &Restarts,
-        count: NonZeroU16,
+        layout: Layout,
         memory: &Arc<MemoryBudget>,
         tasks: &mut JoinSet<()>,
     ) -> LocalShards {
@@ -234,7 +235,7 @@ impl Machine<'_> {
         let directory = DataDir::on_disk(Arc::new(self.disk.clone())).expect("a data directory");
         let epoch = self.scenario.setup.epoch + self.services;
         let outcome_bytes = |count| outcome_bytes(memory.limit(), count);
-        let opened = persistence::open_directory(&directory, options, count, epoch, outcome_bytes);
+        let opened = persistence::open_directory(&directory, options, layout, epoch, outcome_bytes);
         let opened = opened.expect("the data directory opens");
         let journal = Arc::clone(opened.log().journal());
         tasks.spawn(write_journal(journal, self.scenario.seed.rng("syncs")));

@@ -12,6 +12,9 @@ use std::fmt;
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
+use trandb_common::Partitioning;
+use trandb_database::shards::founding_layout;
+use trandb_engine::Layout;
 use trandb_model::generator::Program;
 
 pub use self::shrink::{ScenarioTree, shrink, strategy};
@@ -160,6 +163,24 @@ impl Scenario {
             cluster_plan: None,
             program: None,
         }
+    }
+
+    /// The patterns of the program.
+    pub fn partitioning(&self) -> Partitioning {
+        let patterns = self.program.iter().flat_map(|program| &program.partitions);
+        Partitioning::new(patterns).expect("legal patterns")
+    }
+
+    /// The layout at the start. Most clusters with one shard get their patterns only with their first doubling.
+    pub fn founding_layout(&self) -> Layout {
+        let count = self.setup.shards.try_into().expect("a scenario has shards");
+        if self.cluster_plan.is_some()
+            && self.setup.shards == 1
+            && self.seed.rng("founding").u8(..4) > 0
+        {
+            return Layout::from(count);
+        }
+        founding_layout(count, &self.partitioning())
     }
 
     /// Whether the schedule contains transactions.

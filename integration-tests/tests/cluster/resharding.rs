@@ -32,3 +32,26 @@ async fn shards_double_twice_while_a_node_dies() {
     );
     writers.stop_and_verify(&cluster).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_doubling_chooses_the_partitions() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
+    let (writers, address) = (BackgroundWriters::start(&cluster), cluster.address(1));
+    assert!(cli(address, "cluster reshard 4 --partition t/*", 2).contains("each `*` needs"));
+    cli(
+        address,
+        "cluster reshard 4 --partition */ --partition w --detach",
+        0,
+    );
+    cluster.kill(0);
+    cli(address, "cluster reshard 4 --partition w,*/", 0);
+    for other in [
+        "cluster reshard 8 --partition w",
+        "cluster reshard 2 --partition w",
+    ] {
+        assert!(cli(address, other, 3).contains("has the partitions `*/,w`"));
+    }
+    cluster.ensure_ready().await;
+    assert!(cli(address, "cluster status", 0).contains("partitions: */ w"));
+    writers.stop_and_verify(&cluster).await;
+}

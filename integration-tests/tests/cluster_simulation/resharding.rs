@@ -112,6 +112,35 @@ fn split_survives_late_commands_of_each_stage() {
     );
 }
 
+/// One shard gets its patterns and splits, under all other faults.
+#[test]
+fn first_doubling_brings_partitions() {
+    use programs::Feature::{FullWatches, Ids, Listings, Ranges, Sessions, Snapshots, Watches};
+    let draw = |seed: Seed| {
+        let mut plan = ClusterPlan::from_seed(seed);
+        plan.add_resharding(seed);
+        let features = [
+            Ids,
+            Ranges,
+            Listings,
+            Sessions,
+            Watches,
+            FullWatches,
+            Snapshots,
+        ];
+        let mut scenario = programs::with_partitions(programs::scenario_with(seed, &features));
+        if seed.rng("snapshots").bool() {
+            scenario = without_snapshots(scenario);
+        }
+        scenario = adapt_scenario(scenario, plan);
+        scenario.setup.shards = 1;
+        scenario
+    };
+    let test = "resharding::first_doubling_brings_partitions";
+    let counts = search(test, &Seeds::from_env(8), draw, run_on_simulated_cluster);
+    counts.unwrap_or_else(|found| panic!("{found}"));
+}
+
 /// Doubles twice on five nodes, most of which hold no replica of a given shard and learn of its split late.
 fn assert_legal_with_stale_nodes(test: &str, scenario: impl Fn(Seed) -> Scenario) {
     assert_legal_scenarios(test, &["Reshard"], |seed| {
@@ -153,4 +182,6 @@ with_stale_nodes! {
     ranges_have_no_phantoms: of_ranges,
     snapshots_keep_their_moment: of_snapshots,
     sessions_keep_their_keys: of_sessions,
+    partitions_keep_their_snapshots: |seed| programs::with_partitions(of_snapshots(seed)),
+    partitions_keep_their_sessions: |seed| programs::with_partitions(of_sessions(seed)),
 }

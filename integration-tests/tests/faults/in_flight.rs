@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
 use tokio::{task::JoinSet, time::timeout};
+use trandb_engine::ListQuery;
 use trandb_http::results::Demand;
 use trandb_integration_tests::{
     eventually,
@@ -197,7 +198,8 @@ async fn rows_need_room_while_repeats_and_small_requests_go_on() {
     let mut append = Box::pin(server.start_request(&Request::post("/keys/k/append", "")));
     assert!(timeout(Duration::from_secs(1), &mut append).await.is_err());
     let (in_flight, database) = (server.app.in_flight(), server.app.database());
-    let read = || in_flight.reserve_results(database, Some(Demand::of_listing(10_000)));
+    let listing = ListQuery::new("", 10_000);
+    let read = || in_flight.reserve_results(database, Some(Demand::of_listing(&listing)));
     let _other_reads =
         [read().await, read().await].map(|room| room.expect("reads have their own room"));
     for (request, status) in [

@@ -16,7 +16,9 @@ use trandb_integration_tests::{
     counts::Counts,
     faults::restarts::Restarts,
     in_process::InProcessServer,
-    programs::{Feature, UNJUDGED, on_single_server, scenario, scenario_with, with_outage},
+    programs::{
+        Feature, UNJUDGED, on_single_server, scenario, scenario_with, with_outage, with_partitions,
+    },
     raw_http::Request,
     runner::{RunEnd, budgets::OUTCOMES_FULL, run_simulated, run_simulated_on},
     seed::{Seed, Seeds},
@@ -97,6 +99,27 @@ fn sessions() {
         "programs::sessions",
         &[Feature::Sessions, Feature::Ranges, Feature::Updates],
     );
+}
+
+/// Requests within partitions beside those across them.
+#[test]
+fn partitions() {
+    let features = [
+        Feature::Ranges,
+        Feature::Listings,
+        Feature::Snapshots,
+        Feature::Sessions,
+        Feature::Watches,
+        Feature::FullWatches,
+    ];
+    let draw = |seed| on_single_server(with_partitions(scenario_with(seed, &features)));
+    let counts = search(
+        "programs::partitions",
+        &Seeds::from_env(25),
+        draw,
+        run_simulated,
+    );
+    counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
 /// Ranges, snapshots and sessions need all shards.

@@ -1,6 +1,6 @@
 //! Health of a node, as its probe responses report it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::ProtocolVersion;
@@ -54,6 +54,8 @@ pub struct Obstacles {
     pub failed_copy: Option<(ShardId, String)>,
     /// The nodes that have missed its last probes.
     pub suspects: BTreeSet<NodeId>,
+    /// The memory of each of its replicas that leads, in bytes.
+    pub shard_bytes: BTreeMap<ShardId, u64>,
 }
 
 /// The reason why a split does not advance.
@@ -71,6 +73,8 @@ pub enum SplitObstacle {
     Locked(ShardId),
     /// The budget for aborts by id has no room for the copies that the child needs.
     AbortsFull,
+    /// The budget for outcomes has no room for copies of those from before the partitions.
+    OutcomesFull,
 }
 
 /// The condition of a node's disk.

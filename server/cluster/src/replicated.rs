@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::{BoxFuture, Either};
 use tokio::time::Sleep;
 use trandb_common::{
-    Key,
+    Key, Partitioning,
     wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
 };
 use trandb_database::{
@@ -30,28 +30,30 @@ use crate::node::{Node, RequestError, Router};
 /// The shards of a cluster, accessed through one of its nodes.
 pub struct ReplicatedShards {
     node: Node,
-    founding: NonZeroU16,
+    founding: Layout,
     router: Arc<OnceLock<Router>>,
 }
 
-/// The cluster has begun with a different number of shards than this node expects.
+/// The cluster has begun with other shards or partitions than this node expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the cluster has begun with {theirs} shards, but this node is configured for {ours}: \
-     start it with --shards {theirs}, or without that flag"
+    "the cluster has begun with {count} shards, but this node is configured for {}: \
+     start it with --shards {count}, or without that flag",
+    .ours.count(),
+    count = .theirs.count()
 )]
-pub struct ShardCountMismatch {
-    ours: NonZeroU16,
-    /// The number of the cluster.
-    pub theirs: NonZeroU16,
+pub struct LayoutMismatch {
+    ours: Layout,
+    /// The founding layout of the cluster.
+    pub theirs: Layout,
 }
 
 impl ReplicatedShards {
-    /// Creates the shards of the cluster that `node` joins. The cluster must have begun with `founding` shards.
-    pub fn new(node: Node, founding: NonZeroU16) -> Self {
+    /// Creates the shards of the cluster that `node` joins. The cluster must have begun with the layout `founding`.
+    pub fn new(node: Node, founding: impl Into<Layout>) -> Self {
         Self {
             node,
-            founding,
+            founding: founding.into(),
             router: Arc::default(),
         }
     }
@@ -61,17 +63,17 @@ impl ReplicatedShards {
     ///
     /// # Errors
     ///
-    /// Fails if the number of shards differs: keys would be routed to the wrong shards.
-    pub fn open(&self) -> impl Future<Output = Result<bool, ShardCountMismatch>> + Send + use<> {
+    /// Fails if the layout differs: keys would be routed to the wrong shards.
+    pub fn open(&self) -> impl Future<Output = Result<bool, LayoutMismatch>> + Send + use<> {
         let (node, ours) = (self.node.clone(), self.founding);
         let router = Arc::clone(&self.router);
         async move {
             let Some(found) = node.joined().await else {
                 return Ok(false);
             };
-            let theirs = found.layout().founding();
+            let theirs = found.groups.layout.founding();
             if theirs != ours {
-                return Err(ShardCountMismatch { ours, theirs });
+                return Err(LayoutMismatch { ours, theirs });
             }
             Ok(router.set(found).is_ok())
         }
@@ -117,9 +119,7 @@ impl Shards for ReplicatedShards {
     }
 
     fn layout(&self) -> Layout {
-        self.router
-            .get()
-            .map_or(self.founding.into(), Router::layout)
+        self.router.get().map_or(self.founding, Router::layout)
     }
 
     async fn read(
@@ -261,10 +261,15 @@ impl ClusterAdmin for ReplicatedShards {
     fn reshard(
         &self,
         count: NonZeroU16,
+        partitioning: Partitioning,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move { self.joined_node()?.reshard(count, deadline).await })
+        Box::pin(async move {
+            self.joined_node()?
+                .reshard(count, partitioning, deadline)
+                .await
+        })
     }
 
     fn recover<'a>(

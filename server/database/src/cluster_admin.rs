@@ -4,7 +4,10 @@ use std::num::{NonZeroU8, NonZeroU16};
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use trandb_common::wire::cluster::{ClusterOverview, RecoveredGroup};
+use trandb_common::{
+    Partitioning,
+    wire::cluster::{ClusterOverview, RecoveredGroup},
+};
 use trandb_engine::ShardId;
 
 use crate::{protocol::ProtocolVersion, sync::Instant};
@@ -37,9 +40,11 @@ pub trait ClusterAdmin: Send + Sync {
     ) -> BoxFuture<'_, Result<(), AdminError>>;
 
     /// Doubles the shards until there are `count`. Returns when that is decided; it is carried out later.
+    /// Without patterns in `partitioning` the cluster keeps its own.
     fn reshard(
         &self,
         count: NonZeroU16,
+        partitioning: Partitioning,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>>;
 
@@ -138,6 +143,13 @@ pub enum AdminError {
         /// In bytes.
         limit: u64,
     },
+    /// The cluster cannot take other patterns than these.
+    #[error(
+    "the cluster has {}, and patterns can only be chosen when it is founded, or when its only shard is first \
+     doubled: omit them, or restore a backup into a new cluster",
+    if .0.is_empty() { "no partitions".to_owned() } else { format!("the partitions `{}`", .0) }
+)]
+    PartitionsFixed(Partitioning),
 }
 
 fn listed(shards: &[impl ToString]) -> String {

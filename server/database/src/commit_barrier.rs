@@ -19,7 +19,7 @@ use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
     Shards, protocol,
-    shards::{ShardError, ShardQueries as _, shard_ids, speaks},
+    shards::{ShardError, ShardQueries as _, speaks},
     sync::{Instant, timeout_at},
 };
 
@@ -36,7 +36,8 @@ pub(crate) async fn await_commits(
     range: &ListQuery,
     wait_max: Duration,
 ) -> Result<(), ShardError> {
-    let ids = || shard_ids(shards.count());
+    let layout = shards.layout();
+    let ids = || layout.shards_of(&range.prefix);
     let prepared = try_join_all(ids().map(|shard| prepared_writers(shards, shard, range))).await?;
     let homes = prepared.iter().flatten().map(|writer| writer.home);
     let committed = unfinalized_commits(shards, homes.collect()).await?;
@@ -46,6 +47,17 @@ pub(crate) async fn await_commits(
         await_finalizes(shards, shard, range, awaited, deadline)
     });
     try_join_all(waits).await.map(drop)
+}
+
+/// Waits until `shard` has finalized all writes in `range` that are prepared now, whatever their outcome.
+pub(crate) async fn await_prepared(
+    shards: &impl Shards,
+    shard: ShardId,
+    range: &ListQuery,
+    wait_max: Duration,
+) -> Result<(), ShardError> {
+    let awaited = attempts(&prepared_writers(shards, shard, range).await?);
+    await_finalizes(shards, shard, range, awaited, Instant::now() + wait_max).await
 }
 
 /// Returns the attempts that are prepared at `shard` and may write in `range`.

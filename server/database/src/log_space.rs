@@ -40,7 +40,10 @@ pub fn reserve_divisor(journal: &Journal, command: &Command) -> Result<u64, Disk
             true
         }
         Command::View(view) => view.step.locked_prefix().is_some(),
-        Command::Session(session) => matches!(session.step, SessionStep::Open(_)),
+        Command::Session(session) => matches!(
+            session.step,
+            SessionStep::Open(_) | SessionStep::OpenLocal(_)
+        ),
         command => command.key().is_some(),
     };
     Ok(if is_request {

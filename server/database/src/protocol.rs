@@ -19,7 +19,7 @@
 //! | 9 | the snapshots and sessions of clients |
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
-//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders |
+//! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders; partitions |
 
 use std::fmt;
 
@@ -136,6 +136,9 @@ pub const KEEPING_PUTS: ProtocolVersion = ProtocolVersion(12);
 
 /// The first version in which a listing can stop at a delimiter.
 pub const FOLDERS: ProtocolVersion = ProtocolVersion(12);
+
+/// The first version with partitions.
+pub const PARTITIONS: ProtocolVersion = ProtocolVersion(12);
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {

@@ -3,12 +3,13 @@
 //! A database doubles its shards by splitting one after another (linear hashing; Litwin, 1980). In a doubling from
 //! `N`, shard `r` gives the keys with `hash mod 2N = r + N` to its *child*, the new shard `r + N`. So the founding and
 //! the present number of shards tell the shard of each key, and `hash mod shards` is true after each whole doubling.
+//!
+//! The hash is that of the key's [partition](Partitioning), if it has one. So no split divides a partition.
 
 use std::num::NonZeroU16;
 
 use serde::{Deserialize, Serialize};
-use trandb_common::Key;
-use twox_hash::XxHash3_64;
+use trandb_common::{Key, Partitioning};
 
 /// The number of a shard, starting at 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -25,6 +26,7 @@ impl std::fmt::Display for ShardId {
 pub struct Layout {
     founding: NonZeroU16,
     count: NonZeroU16,
+    partitioning: &'static Partitioning,
 }
 
 /// The keys of a shard that has split, or that a split has created: those with `hash mod modulus = shard`.
@@ -37,8 +39,17 @@ pub struct Share {
 }
 
 /// The shard that a key has after all possible doublings. It tells the key's shard in every layout of its database.
+///
+/// A layout with partitions adds a multiple of all its moduli. That marks the slot, and leads to the same shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u16);
+
+impl Slot {
+    /// Whether a layout with partitions has made the slot.
+    pub(crate) fn is_partitioned(self) -> bool {
+        self.0 >= Layout::COUNT_MAX
+    }
+}
 
 /// The shares that a split leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -55,6 +66,7 @@ impl From<NonZeroU16> for Layout {
         Self {
             founding: count,
             count,
+            partitioning: &Partitioning::NONE,
         }
     }
 }
@@ -68,6 +80,20 @@ impl Layout {
     pub fn with_count(self, count: u16) -> Self {
         let count = NonZeroU16::new(count).map_or(self.founding, |count| count.max(self.founding));
         Self { count, ..self }
+    }
+
+    /// The same shards with these partitions.
+    #[must_use]
+    pub fn with_partitioning(self, partitioning: &'static Partitioning) -> Self {
+        Self {
+            partitioning,
+            ..self
+        }
+    }
+
+    /// The patterns of the partitions.
+    pub fn partitioning(self) -> &'static Partitioning {
+        self.partitioning
     }
 
     /// The number of shards.
@@ -106,15 +132,61 @@ impl Layout {
     /// The shard of `key`.
     #[inline]
     pub fn route(self, key: &Key) -> ShardId {
+        self.route_text(key.as_str())
+    }
+
+    #[inline]
+    fn route_text(self, text: &str) -> ShardId {
+        let remainder = |modulus| self.partitioning.shard(text.as_bytes(), modulus);
         if !self.has_split() {
-            return ShardId(key.shard(self.count));
+            return ShardId(remainder(self.count));
         }
-        self.route_by(|modulus| key.shard(modulus))
+        self.route_by(remainder)
+    }
+
+    /// The shard of all keys with `prefix`, if they lie in one partition.
+    pub fn route_prefix(self, prefix: &str) -> Option<ShardId> {
+        let partition = self.partitioning.partition_of(prefix)?;
+        Some(self.route_text(partition))
+    }
+
+    /// The shards that may have keys with `prefix`: that of their partition, or all.
+    pub fn shards_of(self, prefix: &str) -> impl Iterator<Item = ShardId> + Clone + use<> {
+        self.one_or_all(self.route_prefix(prefix))
+    }
+
+    /// The shard `only`, or all shards without it.
+    pub fn one_or_all(self, only: Option<ShardId>) -> impl Iterator<Item = ShardId> + Clone {
+        only.map_or(0..self.count.get(), |shard| shard.0..shard.0 + 1)
+            .map(ShardId)
+    }
+
+    /// The shards that have had the partition of `prefix`, from the founding one to the present one. Empty if the prefix
+    /// lies in no partition.
+    pub fn lineage_of(self, prefix: &str) -> Vec<ShardId> {
+        let earlier = self.doublings().take_while(|count| *count < self.count);
+        let layouts = earlier.map(|count| Self { count, ..self }).chain([self]);
+        let mut lineage: Vec<_> = layouts.filter_map(|it| it.route_prefix(prefix)).collect();
+        lineage.dedup();
+        lineage
     }
 
     /// The slot of `key`.
     pub fn slot(self, key: &Key) -> Slot {
-        Slot(key.shard(self.doublings().last().unwrap_or(self.founding)))
+        self.slot_of_text(key.as_str())
+    }
+
+    /// The slot of all keys with `prefix`, if they lie in one partition.
+    pub fn slot_of_prefix(self, prefix: &str) -> Option<Slot> {
+        Some(self.slot_of_text(self.partitioning.partition_of(prefix)?))
+    }
+
+    fn slot_of_text(self, text: &str) -> Slot {
+        let slots = self.doublings().last().unwrap_or(self.founding);
+        // More shards than the maximum never split, so their slots need no mark.
+        let is_marked = !self.partitioning.is_empty() && slots.get() <= Self::COUNT_MAX;
+        let mark = if is_marked { 2 * slots.get() } else { 0 };
+        Slot(mark + self.partitioning.shard(text.as_bytes(), slots))
     }
 
     /// The shard of the keys in `slot`.
@@ -162,13 +234,15 @@ impl Layout {
 
 impl Share {
     /// Whether the key with these bytes belongs to the share.
-    pub(crate) fn contains(self, key: &[u8]) -> bool {
-        XxHash3_64::oneshot(key) % u64::from(self.modulus.get()) == u64::from(self.shard.0)
+    pub(crate) fn contains(self, key: &[u8], partitioning: &Partitioning) -> bool {
+        partitioning.shard(key, self.modulus) == self.shard.0
     }
 
-    /// Whether the keys in `slot` belong to the share.
-    pub(crate) fn contains_slot(self, slot: Slot) -> bool {
-        slot.0 % self.modulus == self.shard.0
+    /// Whether the keys in `slot` belong to the share. Returns `None` if the slot is older than the partitions: it is then
+    /// the hash of a whole key, which tells nothing of the key's partition.
+    pub(crate) fn contains_slot(self, slot: Slot, partitioning: &Partitioning) -> Option<bool> {
+        (partitioning.is_empty() || slot.is_partitioned())
+            .then(|| slot.0 % self.modulus == self.shard.0)
     }
 
     /// The number of shards from which on the shard has this share.
@@ -188,7 +262,7 @@ fn doubled(count: NonZeroU16) -> NonZeroU16 {
     count.saturating_add(count.get())
 }
 
-/// The shard of `key`. Without splits it is [`Key::shard`].
+/// The shard of `key`. Without splits and partitions it is [`Key::shard`].
 #[inline]
 pub fn route(key: &Key, layout: impl Into<Layout>) -> ShardId {
     layout.into().route(key)
@@ -196,6 +270,8 @@ pub fn route(key: &Key, layout: impl Into<Layout>) -> ShardId {
 
 #[cfg(test)]
 mod tests {
+    use twox_hash::XxHash3_64;
+
     use super::*;
 
     fn shard_of(key: &str, shards: u16) -> u16 {
@@ -232,6 +308,34 @@ mod tests {
     }
 
     #[test]
+    fn partition_stays_whole_through_all_splits() {
+        let partitioning = &*Box::leak(Box::new("t/*/".parse().expect("legal")));
+        for (founding, tenant) in [1, 3, 1_024].into_iter().cycle().zip(0..30) {
+            let first = Layout::from(NonZeroU16::new(founding).expect("not 0"))
+                .with_partitioning(partitioning);
+            let prefix = format!("t/{tenant}/");
+            let (slot, mut lineage) = (
+                first.slot_of_prefix(&prefix).expect("a partition"),
+                Vec::new(),
+            );
+            assert!(slot.is_partitioned());
+            for count in founding..=first.doublings().last().expect("a count").get() {
+                let (layout, key) = (
+                    first.with_count(count),
+                    Key::new(&format!("{prefix}{count}")).expect("legal"),
+                );
+                let shard = layout.route(&key);
+                assert_eq!(layout.shards_of(&prefix).collect::<Vec<_>>(), [shard]);
+                assert_eq!((layout.slot(&key), layout.route_slot(slot)), (slot, shard));
+                assert_eq!(layout.route_prefix(prefix.trim_end_matches('/')), None);
+                lineage.push(shard);
+                lineage.dedup();
+                assert_eq!(layout.lineage_of(&prefix), lineage);
+            }
+        }
+    }
+
+    #[test]
     fn split_moves_only_the_keys_of_its_child() {
         let keys: Vec<_> = (0..500)
             .map(|i| Key::new(&format!("k{i}")).expect("legal"))
@@ -254,7 +358,7 @@ mod tests {
                 assert_eq!(before.share(split.child.shard), None);
                 for key in &keys {
                     let (from, to) = (before.route(key), after.route(key));
-                    if split.child.contains(key.as_bytes()) {
+                    if split.child.contains(key.as_bytes(), &Partitioning::NONE) {
                         assert_eq!((from, to), (split.parent.shard, split.child.shard));
                     } else {
                         assert_eq!(from, to);
@@ -262,7 +366,7 @@ mod tests {
                     assert!(
                         after
                             .share(to)
-                            .is_none_or(|share| share.contains(key.as_bytes()))
+                            .is_none_or(|share| share.contains(key.as_bytes(), &Partitioning::NONE))
                     );
                     if after.doublings().any(|whole| whole == after.count()) {
                         assert_eq!(to.0, key.shard(after.count()));

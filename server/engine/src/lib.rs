@@ -114,7 +114,7 @@ pub use commands::{
         TransactionStatus, UnfinalizedCommit,
     },
     session::{Renewals, SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep},
-    split::{SplitCommand, SplitPage, SplitStage},
+    split::{PageNotes, SplitCommand, SplitPage, SplitStage},
     view::{OpenView, ViewCommand, ViewError, ViewRead, ViewReply, ViewStep},
 };
 pub use contention::{

@@ -18,7 +18,7 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-use trandb_common::{Key, Value, Version, limits};
+use trandb_common::{Key, Partitioning, Value, Version, limits};
 
 use crate::{
     AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
@@ -84,6 +84,8 @@ pub struct Shard {
     members: SessionMembers,
     change_log: Option<ChangeLog>,
     splits: Splits,
+    /// The patterns by which the shard's share is meant.
+    partitioning: Partitioning,
     /// The notes of a split whose pages this replica reads. They are no part of the state.
     copy: Option<Box<SplitCopy>>,
     /// The stamp of the command that is being applied.
@@ -157,6 +159,7 @@ impl Shard {
             members: SessionMembers::default(),
             change_log: None,
             splits: Splits::default(),
+            partitioning: Partitioning::NONE,
             copy: None,
             command_stamp: Stamp::default(),
             command_note: None,
@@ -587,6 +590,7 @@ impl PartialEq for Shard {
             && self.outcomes == other.outcomes
             && self.change_log == other.change_log
             && self.splits == other.splits
+            && self.partitioning == other.partitioning
             && self
                 .entries
                 .iter_from("", true)

@@ -274,6 +274,7 @@ impl From<AdminError> for Rejection {
             | AdminError::NeedsUpgrade(_)
             | AdminError::UnreachableShardCount(_)
             | AdminError::LacksMemory { .. }
+            | AdminError::PartitionsFixed(_)
             | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
             AdminError::UnknownMember => ErrorCode::MemberNotFound,
             AdminError::UnknownShard => ErrorCode::InvalidQuery,

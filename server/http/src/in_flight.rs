@@ -12,6 +12,7 @@ use std::{
 use tokio::{sync::Mutex, task::JoinSet};
 use trandb_common::Key;
 use trandb_database::{Database, Shards, sync::AtomicU64};
+use trandb_engine::ValidTransaction;
 
 use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE_BYTES};
 
@@ -121,19 +122,21 @@ impl InFlightBytes {
         bytes == 0 || self.used().saturating_add(bytes as u64) <= self.limit
     }
 
-    /// Refuses a request whose body would wait for a shard without a leader, once half of the limit is taken. A request
-    /// that `has_ranges` needs all shards.
+    /// Refuses a request whose body would wait for a shard without a leader, once half of the limit is taken. A
+    /// `transaction` also needs the shards of its ranges.
     pub fn check_leaders<'a, S: Shards>(
         &self,
         database: &Database<S>,
         keys: impl Iterator<Item = &'a Key>,
-        has_ranges: bool,
+        transaction: Option<&ValidTransaction>,
     ) -> Result<(), NoRoom> {
         if self.used() <= self.limit / 2 {
             return Ok(());
         }
         let layout = database.shards().layout();
-        let of_ranges = layout.shards().filter(|_| has_ranges);
+        let of_ranges = transaction
+            .into_iter()
+            .flat_map(|body| body.shards_of_ranges(layout));
         let shards: BTreeSet<_> = keys.map(|key| layout.route(key)).chain(of_ranges).collect();
         let are_led = shards.into_iter().all(|shard| database.has_leader(shard));
         are_led.then_some(()).ok_or(NoRoom::ShardDown)

@@ -31,7 +31,7 @@ use trandb_database::{
     shards::ShardQueries as _,
     shared_by_key::{Shared, SharedByKey},
 };
-use trandb_engine::{Mutation, ValidTransaction};
+use trandb_engine::{ListQuery, Mutation, ValidTransaction};
 
 /// The largest result or response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
 pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
@@ -94,6 +94,8 @@ pub struct Demand<'a> {
     value_rows: usize,
     /// The most rows of its listing.
     key_rows: usize,
+    /// The prefix of its listing.
+    prefix: &'a str,
     /// Whether the request has an effect, so that its response cannot be refused.
     is_write: bool,
     /// The whole transaction, which may need further shards.
@@ -118,16 +120,18 @@ impl<'a> Demand<'a> {
             writes: &body.operations().writes,
             value_rows: pages.map(|page| page.limit.unwrap_or(RANGE_KEYS_MAX)).sum(),
             key_rows: 0,
+            prefix: "",
             is_write: has_id || body.has_writes(),
             body: Some(body),
         };
         (demand.value_rows > 0 || demand.keys().next().is_some()).then_some(demand)
     }
 
-    /// The demand of a listing of up to `rows` keys.
-    pub fn of_listing(rows: usize) -> Self {
+    /// The demand of a listing.
+    pub fn of_listing(listing: &'a ListQuery) -> Self {
         Self {
-            key_rows: rows,
+            key_rows: listing.limit,
+            prefix: &listing.prefix,
             ..Self::default()
         }
     }
@@ -143,14 +147,15 @@ impl<'a> Demand<'a> {
     /// Whether a shard of the request does not respond.
     async fn lacks_a_shard<S: Shards>(self, database: &Database<S>) -> bool {
         let shards = database.shards();
-        let predicates = self.body.and_then(ValidTransaction::predicates);
-        if self.key_rows > 0 || predicates.is_some_and(|all| all.has_ranges()) {
-            return shards.probe_all().await.is_err();
+        if self.key_rows > 0 {
+            return shards.probe_prefix(self.prefix).await.is_err();
         }
+        let of_ranges = self.body.map(|body| body.shards_of_ranges(shards.layout()));
         let needed: BTreeSet<_> = self
             .keys()
             .chain(self.body.into_iter().flat_map(ValidTransaction::keys))
             .map(|key| database.shard_of(key))
+            .chain(of_ranges.unwrap_or_default())
             .collect();
         try_join_all(needed.into_iter().map(|shard| shards.probe(shard)))
             .await
@@ -232,8 +237,10 @@ impl PendingResults {
             self.record(known);
         }
         // Shards return about twice the rows that the result keeps.
-        let spare_rows =
-            demand.value_rows.min(SPARE_ROWS) * usize::from(database.shards().count().get());
+        let shards = demand.body.map_or(0, |body| {
+            body.shards_of_ranges(database.shards().layout()).len()
+        });
+        let spare_rows = demand.value_rows.min(SPARE_ROWS) * shards;
         let rows = 2 * (demand.value_rows + demand.key_rows) + spare_rows;
         let guess = known + (rows * ROW_BYTES).min(VALUE_BYTES_MAX) as u64;
         if has_unknown {
@@ -373,7 +380,8 @@ mod tests {
             ..TransactionOps::default()
         };
         let both = ValidTransaction::new(operations).expect("legal");
-        let (reads, refusal) = exhaust(&results, Some(Demand::of_listing(900)), 0).await;
+        let listing = ListQuery::new("", 900);
+        let (reads, refusal) = exhaust(&results, Some(Demand::of_listing(&listing)), 0).await;
         assert_eq!((reads.len(), refusal), (4, NoRoom::ShardDown));
         for (demand, in_flight, half) in [
             (Demand::of_write(&down), 2 * MIB, 4),

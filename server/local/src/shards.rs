@@ -18,7 +18,8 @@ use trandb_database::{
     sync::{Instant, LOCK_SPIN_TRIES, RwLockReadGuard, RwLockWriteGuard, timeout_at},
 };
 use trandb_engine::{
-    AttemptId, Command, LogTime, MemoryUse, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+    AttemptId, Command, Layout, LogTime, MemoryUse, Query, QueryReply, ReadReply, Reply, Shard,
+    ShardId,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 use trandb_trace::{Instrument as _, Stage};
@@ -32,7 +33,7 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct LocalShards {
     slots: Arc<[Slot]>,
-    count: NonZeroU16,
+    layout: Layout,
     memory: Arc<MemoryBudget>,
     /// `None` if the data is not kept on disk.
     log: Option<ShardLog>,
@@ -46,12 +47,17 @@ const DISK_WAIT_MAX: Duration = Duration::from_secs(10);
 impl LocalShards {
     /// Creates empty shards. `epoch` must never have been used before (see
     /// [`new_epoch`](trandb_database::clock::new_epoch)).
-    pub fn new(count: NonZeroU16, epoch: u64, memory: Arc<MemoryBudget>) -> Self {
-        let outcome_bytes = outcome_bytes(memory.limit(), count);
-        let slot = |_| Slot::new(Shard::with_outcome_budget(epoch, outcome_bytes));
+    pub fn new(layout: impl Into<Layout>, epoch: u64, memory: Arc<MemoryBudget>) -> Self {
+        let layout = layout.into();
+        let outcome_bytes = outcome_bytes(memory.limit(), layout.count());
+        let slot = |_| {
+            let mut shard = Shard::with_outcome_budget(epoch, outcome_bytes);
+            shard.set_partitioning(layout.partitioning().clone());
+            Slot::new(shard)
+        };
         Self {
-            slots: (0..count.get()).map(slot).collect(),
-            count,
+            slots: layout.shards().map(slot).collect(),
+            layout,
             memory,
             log: None,
             clock: Clock::unset(),
@@ -60,7 +66,11 @@ impl LocalShards {
 
     /// Creates the shards of a data directory, and the task that writes their snapshots.
     pub fn with_log(opened: OpenedShards, memory: Arc<MemoryBudget>) -> (Self, SnapshotTask) {
-        let OpenedShards { shards, count, log } = opened;
+        let OpenedShards {
+            shards,
+            layout,
+            log,
+        } = opened;
         for shard in &shards {
             memory.record(MemoryUse::default(), shard.memory_use());
         }
@@ -73,11 +83,15 @@ impl LocalShards {
                 .unwrap_or_default(),
         );
         let slots: Arc<[Slot]> = shards.into_iter().map(Slot::new).collect();
-        let snapshots =
-            SnapshotTask::new(Arc::clone(&slots), count, Arc::clone(&memory), log.clone());
+        let snapshots = SnapshotTask::new(
+            Arc::clone(&slots),
+            layout.count(),
+            Arc::clone(&memory),
+            log.clone(),
+        );
         let shards = Self {
             slots,
-            count,
+            layout,
             memory,
             log: Some(log),
             clock,
@@ -186,13 +200,13 @@ impl LocalShards {
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));
         let accounted = command.needs_account().then(|| {
-            let room = self.memory.outcome_room(shard, self.count);
+            let room = self.memory.outcome_room(shard, self.count());
             Command::Accounted(room, Box::new(command.clone()))
         });
         let command = accounted.as_ref().unwrap_or(command);
         let reply =
             self.memory
-                .track(shard, self.count, |shard| match (&self.log, stamp) {
+                .track(shard, self.count(), |shard| match (&self.log, stamp) {
                     (None, None) => mode.apply(shard, command),
                     (None, Some(stamp)) => shard
                         .apply_stamped(stamp, command, |shard, command| mode.apply(shard, command)),
@@ -289,7 +303,11 @@ impl Shards for LocalShards {
     const HAS_TRY_OPS: bool = true;
 
     fn count(&self) -> NonZeroU16 {
-        self.count
+        self.layout.count()
+    }
+
+    fn layout(&self) -> Layout {
+        self.layout
     }
 
     async fn read(

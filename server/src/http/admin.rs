@@ -4,6 +4,7 @@
 //! must be JSON: a web page could otherwise send these requests through a visitor's browser.
 
 use std::{
+    borrow::Cow,
     fmt::Display,
     num::{NonZeroU8, NonZeroU16},
     str::FromStr,
@@ -38,9 +39,7 @@ pub(super) async fn remove<S: Shards>(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<StatusCode, Rejection> {
-    require_json_content_type(&headers)?;
-    headers::reject_conditions(&Method::POST, &headers)?;
-    let [member] = query::values(uri.query().unwrap_or_default(), ["member"])?;
+    let [member] = parameters(&headers, &uri, ["member"])?;
     let member = member.ok_or_else(|| missing_parameter("member"))?;
     let admin = cluster_admin(&inner)?;
     admin.remove_member(&member, Instant::now()).await?;
@@ -66,9 +65,7 @@ pub(super) async fn transfer<S: Shards>(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<StatusCode, Rejection> {
-    require_json_content_type(&headers)?;
-    headers::reject_conditions(&Method::POST, &headers)?;
-    let [to, shard] = query::values(uri.query().unwrap_or_default(), ["to", "shard"])?;
+    let [to, shard] = parameters(&headers, &uri, ["to", "shard"])?;
     let to = to.ok_or_else(|| missing_parameter("to"))?;
     let shard = shard
         .map(|shard| parse_shard("shard", &shard))
@@ -95,11 +92,8 @@ pub(super) async fn set_replicas<S: Shards>(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<StatusCode, Rejection> {
-    let count = read_count(
-        &headers,
-        &uri,
-        NonZeroU8::MIN.saturating_add(REPLICAS_MAX - 1),
-    )?;
+    let [count] = parameters(&headers, &uri, ["count"])?;
+    let count = parse_count(count, NonZeroU8::MIN.saturating_add(REPLICAS_MAX - 1))?;
     cluster_admin(&inner)?
         .set_replicas(count, Instant::now())
         .await?;
@@ -113,7 +107,9 @@ pub(super) async fn set_replicas<S: Shards>(
         `cluster_conflict` if doubling cannot lead to the number, or a member would lack memory. The request may be repeated.",
     request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
         type is required because browsers send it to another site only after a CORS preflight"),
-    params(("count" = u16, Query, minimum = 1, maximum = 1024, description = "The new number")),
+    params(("count" = u16, Query, minimum = 1, maximum = 1024, description = "The new number"),
+        ("partitions" = Option<String>, Query, description = "Patterns such as `tenant/*/`, separated by commas. Only the \
+            first doubling of a single shard can choose them. Without any, the cluster keeps its own")),
     responses((status = 202, description = "The change is decided")),
 )]
 pub(super) async fn reshard<S: Shards>(
@@ -121,26 +117,32 @@ pub(super) async fn reshard<S: Shards>(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<StatusCode, Rejection> {
-    let count = read_count(
-        &headers,
-        &uri,
-        NonZeroU16::MIN.saturating_add(SHARDS_MAX - 1),
-    )?;
+    let [count, patterns] = parameters(&headers, &uri, ["count", "partitions"])?;
+    let count = parse_count(count, NonZeroU16::MIN.saturating_add(SHARDS_MAX - 1))?;
+    let invalid = |error| query::invalid_query(format!("`partitions`: {error}."));
+    let partitioning = patterns.unwrap_or_default().parse().map_err(invalid)?;
     cluster_admin(&inner)?
-        .reshard(count, Instant::now())
+        .reshard(count, partitioning, Instant::now())
         .await?;
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Checks a request whose only parameter is `count`, from 1 to `max`.
-fn read_count<T: FromStr + Ord + Display + Copy>(
+/// Checks the headers of a request, and returns its parameters.
+fn parameters<'a, const N: usize>(
     headers: &HeaderMap,
-    uri: &Uri,
-    max: T,
-) -> Result<T, Rejection> {
+    uri: &'a Uri,
+    names: [&'static str; N],
+) -> Result<[Option<Cow<'a, str>>; N], Rejection> {
     require_json_content_type(headers)?;
     headers::reject_conditions(&Method::POST, headers)?;
-    let [count] = query::values(uri.query().unwrap_or_default(), ["count"])?;
+    query::values(uri.query().unwrap_or_default(), names)
+}
+
+/// Parses the parameter `count`, from 1 to `max`.
+fn parse_count<T: FromStr + Ord + Display + Copy>(
+    count: Option<Cow<'_, str>>,
+    max: T,
+) -> Result<T, Rejection> {
     let count = count
         .ok_or_else(|| missing_parameter("count"))?
         .parse()

@@ -353,7 +353,7 @@ pub(super) async fn write<S: Shards>(
     let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
     inner
         .in_flight
-        .check_leaders(&inner.database, [mutation.key()].into_iter(), false)?;
+        .check_leaders(&inner.database, [mutation.key()].into_iter(), None)?;
     let _room = inner
         .in_flight
         .reserve_results(&inner.database, Demand::of_write(&mutation))

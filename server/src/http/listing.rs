@@ -95,7 +95,7 @@ pub(super) async fn list<S: Shards>(
     let ranges = readable_ranges(&principal, &listing)?;
     let _room = inner
         .in_flight
-        .reserve_results(&inner.database, Some(Demand::of_listing(listing.limit)))
+        .reserve_results(&inner.database, Some(Demand::of_listing(&listing)))
         .await?;
     let read = |snapshot| inner.database.list_in(snapshot, &ranges, &folders, shown);
     let (mut page, consistent) = moment

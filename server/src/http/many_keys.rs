@@ -211,7 +211,7 @@ pub(super) async fn delete<S: Shards>(
         return Err(problem.into());
     }
     let database = &inner.database;
-    let demand = (!is_dry_run).then(|| Demand::of_listing(range.limit));
+    let demand = (!is_dry_run).then(|| Demand::of_listing(&range));
     let _room = inner.in_flight.reserve_results(database, demand).await?;
     let listed = if is_dry_run {
         Vec::new()

@@ -61,9 +61,10 @@ pub(super) async fn open<S: Shards>(
 ) -> Result<Response<ResponseBody>, Rejection> {
     let options: SessionRequest = inner.read_options(request, r#"{"ttl":30}"#).await?;
     let ttl = json::ttl_option(options.ttl, SESSION_TTL_DEFAULT, SESSION_TTL_MAX)?;
+    let prefix = options.partition.unwrap_or_default();
     let session = inner
         .database
-        .open_session(principal.session_owner(), ttl)
+        .open_session_in(&prefix, principal.session_owner(), ttl)
         .await;
     Ok(encode_response(
         &inner.in_flight,

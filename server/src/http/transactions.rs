@@ -86,8 +86,7 @@ pub(super) async fn commit<S: Shards>(
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
     let room = async {
-        let has_ranges = body.predicates().is_some_and(|all| all.has_ranges());
-        in_flight.check_leaders(&inner.database, body.keys(), has_ranges)?;
+        in_flight.check_leaders(&inner.database, body.keys(), Some(&body))?;
         in_flight
             .reserve_results(&inner.database, Demand::of_transaction(&body, has_id))
             .await

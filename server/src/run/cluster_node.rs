@@ -7,13 +7,13 @@ use tokio::{net::TcpListener, sync::SetOnce, time::Instant};
 use tracing::info;
 use trandb_cluster::{
     node::{ExitReason, Node, StoredNode},
-    replicated::{ReplicatedShards, ShardCountMismatch},
+    replicated::{LayoutMismatch, ReplicatedShards},
 };
 use trandb_config::{ByteLimits, Config, MemberConfig};
 use trandb_database::{Database, clock::new_epoch, transactions::TransactionContext};
 use trandb_engine::Layout;
 use trandb_server::{http::Layers, peer_network::PeerNetwork};
-use trandb_startup::node::{exit_error, node_config, open_node};
+use trandb_startup::node::{exit_error, log_joined, node_config, open_node};
 use trandb_storage::Fsync;
 
 use super::serving::{End, serve_database};
@@ -29,10 +29,10 @@ pub(super) async fn serve_cluster_node(
     let node_config = node_config(config, limits, member);
     let stored = directory.map(|directory| open_node(config, limits, &node_config, directory));
     let stored = stored.transpose()?;
-    let expected = stored.as_ref().and_then(StoredNode::shard_count);
+    let expected = stored.as_ref().and_then(StoredNode::founding_layout);
     let fits_flag =
-        |founding: &NonZeroU16| config.shards.is_none_or(|flag| is_doubled(*founding, flag));
-    let expected = expected.filter(fits_flag).unwrap_or(config.shards());
+        |founding: &Layout| config.shards.is_none_or(|flag| is_doubled(*founding, flag));
+    let expected = expected.filter(fits_flag).unwrap_or(config.layout());
     if stored.is_none() {
         info!(
             "data is not kept on this node: it is lost when a majority stops. Use --data-dir to keep it"
@@ -54,16 +54,16 @@ pub(super) async fn serve_cluster_node(
         directory: directory.map(|(path, _)| path),
     };
     let mut served = process.serve(expected, None).await;
-    if let Ok(Some((count, listener))) = served {
-        served = process.serve(count, Some(listener)).await;
+    if let Ok(Some((layout, listener))) = served {
+        served = process.serve(layout, Some(listener)).await;
     }
     node.stop(Instant::now() + config.drain_timeout).await;
     served.map(drop)
 }
 
-/// Whether a cluster that has begun with `founding` shards may have `count` of them.
-fn is_doubled(founding: NonZeroU16, count: NonZeroU16) -> bool {
-    Layout::from(founding).doublings().any(|it| it == count)
+/// Whether a cluster that has begun with `founding` may have `count` shards.
+fn is_doubled(founding: Layout, count: NonZeroU16) -> bool {
+    founding.doublings().any(|it| it == count)
 }
 
 /// A running node, and the settings with which it serves clients.
@@ -77,22 +77,22 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
-    /// Serves a cluster that has begun with `count` shards, until the process ends.
+    /// Serves a cluster that has begun with `layout`, until the process ends.
     ///
-    /// Probes need an answer before the node has found its cluster, so `count` may be a guess. If it is wrong and
-    /// `--shards` allows the right number, this returns it, and the socket for clients. No request has reached a
+    /// Probes need an answer before the node has found its cluster, so `layout` may be a guess. If it is wrong and
+    /// `--shards` allows the right one, this returns it, and the socket for clients. No request has reached a
     /// shard then.
     async fn serve(
         &self,
-        count: NonZeroU16,
+        layout: Layout,
         listener: Option<TcpListener>,
-    ) -> anyhow::Result<Option<(NonZeroU16, TcpListener)>> {
+    ) -> anyhow::Result<Option<(Layout, TcpListener)>> {
         let Self { config, node, .. } = *self;
-        let shards = ReplicatedShards::new(node.clone(), count);
+        let shards = ReplicatedShards::new(node.clone(), layout);
         let (open, corrected) = (shards.open(), SetOnce::new());
         let opened = async {
             match open.await {
-                Ok(true) => info!("joined the cluster"),
+                Ok(true) => log_joined(config, node),
                 Ok(false) => {}
                 Err(mismatch)
                     if config
@@ -101,10 +101,11 @@ impl Process<'_> {
                 {
                     return anyhow::Error::from(mismatch);
                 }
-                Err(ShardCountMismatch { theirs, .. }) => {
+                Err(LayoutMismatch { theirs, .. }) => {
                     info!(
-                        shards = theirs,
-                        "this node adopts the cluster's number of shards, and restarts its service for clients"
+                        shards = theirs.count(),
+                        partitions = %theirs.partitioning(),
+                        "this node adopts the cluster's shards, and restarts its service for clients"
                     );
                     let _ = corrected.set(theirs);
                 }
@@ -134,7 +135,7 @@ impl Process<'_> {
         let end =
             serve_database(config, self.limits, self.layers, service, shutdown, fatal).await?;
         Ok(match end {
-            End::Shutdown(listener) => corrected.get().map(|count| (*count, listener)),
+            End::Shutdown(listener) => corrected.get().map(|layout| (*layout, listener)),
             End::Signal => None,
         })
     }

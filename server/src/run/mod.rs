@@ -126,7 +126,7 @@ async fn serve_in_memory(
 ) -> anyhow::Result<()> {
     info!("data is not kept: it is lost when the server stops. Use --data-dir to keep it");
     let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
-    let shards = LocalShards::new(config.shards(), new_epoch(), memory);
+    let shards = LocalShards::new(config.layout(), new_epoch(), memory);
     let context = TransactionContext::new(new_epoch(), wall_clock());
     let database = Database::new(shards, context);
     if let Some(path) = &config.testing.load {
@@ -154,7 +154,7 @@ async fn serve_on_disk(
     let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
     // Blocks this thread, which has nothing else to do yet.
     let opened = disk::open_directory(config, path).and_then(|directory| {
-        persistence::open(&directory, fsync, config.shards(), new_epoch(), |count| {
+        persistence::open(&directory, fsync, config.layout(), new_epoch(), |count| {
             outcome_bytes(limits.memory_limit, count)
         })
     });

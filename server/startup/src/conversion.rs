@@ -27,7 +27,9 @@ use trandb_cluster::{
     node::{Config, FirstNode},
 };
 use trandb_engine::ShardId;
-use trandb_local::persistence::{CLOCK_PROPERTY, open_unconverted};
+use trandb_local::persistence::{
+    CLOCK_PROPERTY, PARTITIONS_PROPERTY, open_unconverted, stored_partitioning,
+};
 use trandb_storage::{DataDir, Journal, JournalOptions};
 
 use crate::identity::{RUNS_PROPERTY, database_id};
@@ -41,14 +43,16 @@ pub fn shards_to_convert(directory: &DataDir) -> anyhow::Result<Option<NonZeroU1
 }
 
 /// Converts the directory of a single server, or continues its conversion. `config` describes the node and its new
-/// cluster, which must have [as many shards](shards_to_convert). Blocks for the disk.
+/// cluster, which must have [as many shards](shards_to_convert). It keeps the partitions. Blocks for the disk.
 pub fn convert(
     directory: &DataDir,
     options: JournalOptions,
     config: &Config,
 ) -> anyhow::Result<()> {
     check(directory, config)?;
-    let (cluster, node) = (config.cluster, FirstNode(config));
+    let mut config = config.clone();
+    config.cluster.partitioning = stored_partitioning(directory, &config.cluster.partitioning)?;
+    let (cluster, node) = (&config.cluster, FirstNode(&config));
     let left = number(directory, UNCONVERTED)?.unwrap_or(cluster.shards.get());
     let (journal, shards) = match NonZeroU16::new(left) {
         Some(count) => {
@@ -84,6 +88,7 @@ pub fn convert(
     let obsolete = [
         DataDir::SINGLE_SERVER_PROPERTY,
         CLOCK_PROPERTY,
+        PARTITIONS_PROPERTY,
         RUNS_PROPERTY,
         UNCONVERTED,
     ];

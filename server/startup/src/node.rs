@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use anyhow::anyhow;
 use tokio::time::Instant;
-use tracing::info;
+use tracing::{info, warn};
 use trandb_cluster::{
     bootstrap::{ClusterConfig, JOIN_ONLY},
     group,
@@ -69,6 +69,17 @@ fn load(directory: &DataDir, fsync: Fsync, config: &node::Config) -> anyhow::Res
     Ok(stored)
 }
 
+/// Logs that the node has joined, and warns of a `--partition` that its cluster can never adopt.
+pub fn log_joined(config: &Config, node: &node::Node) {
+    info!("joined the cluster");
+    if let Some(map) = node
+        .map()
+        .filter(|map| !map.accepts_partitioning(&config.partitioning()))
+    {
+        warn!(partitions = %map.partitioning(), "--partition has no effect: the cluster keeps its own partitions");
+    }
+}
+
 /// Returns the message for the operator, or `None` if the exit is no failure.
 pub fn exit_error(
     reason: ExitReason,
@@ -117,6 +128,7 @@ pub fn node_config(config: &Config, limits: ByteLimits, member: MemberConfig) ->
         bootstrap_expect: member.bootstrap_expect.map_or(JOIN_ONLY, usize::from),
         cluster: ClusterConfig {
             shards: config.shards(),
+            partitioning: config.partitioning(),
             replicas: member.replicas,
             version_epoch: new_epoch(),
             outcome_bytes: outcome_bytes(limits.memory_limit, config.shards()),

@@ -18,13 +18,14 @@ use trandb_cluster::{
     peer::network::Tcp,
     replicated::ReplicatedShards,
 };
-use trandb_common::{Key, TransactionId, Ttl, Value};
+use trandb_common::{Key, Partitioning, TransactionId, Ttl, Value};
 use trandb_database::{
     Database, Shards, ValueWithTtl,
     protocol::SUPPORTED,
+    shards::founding_layout,
     transactions::{TransactionContext, TransactionSpec},
 };
-use trandb_engine::{Condition, LogTime, Mutation, TransactionOps, ValidTransaction};
+use trandb_engine::{Condition, Layout, LogTime, Mutation, TransactionOps, ValidTransaction};
 use trandb_local::{LocalShards, MemoryBudget, persistence::open_directory};
 use trandb_startup::conversion::{convert, shards_to_convert};
 use trandb_storage::{
@@ -46,6 +47,11 @@ fn options(driver: JournalDriver) -> JournalOptions {
         driver,
         ..JournalOptions::default()
     }
+}
+
+/// Half of the keys share a partition. Only the directory tells the node of it.
+fn layout() -> Layout {
+    founding_layout(SHARDS, &"k1".parse().expect("legal"))
 }
 
 fn keys() -> impl Iterator<Item = Key> {
@@ -84,7 +90,7 @@ async fn single_server() -> (SimulatedDisk, Vec<Option<ValueWithTtl>>) {
     let opened = open_directory(
         &directory,
         options(JournalDriver::default()),
-        SHARDS,
+        layout(),
         1,
         |_| OUTCOME_BYTES,
     );
@@ -119,6 +125,7 @@ fn node_config(peer_addr: &str) -> Config {
         bootstrap_expect: 1,
         cluster: ClusterConfig {
             shards: SHARDS,
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::MIN,
             version_epoch: 2,
             outcome_bytes: OUTCOME_BYTES,
@@ -153,7 +160,7 @@ async fn check_node(
         .expect("a node's directory");
     let node =
         Node::start_from(Some(stored), config, Tcp, listener).expect("a legal configuration");
-    let shards = ReplicatedShards::new(node.clone(), SHARDS);
+    let shards = ReplicatedShards::new(node.clone(), layout());
     assert_eq!(shards.open().await, Ok(true));
     let deadline = Instant::now() + Duration::from_mins(1);
     while !node.status().is_some_and(|status| status.ready) {
@@ -249,4 +256,24 @@ async fn single_server_refuses_a_directory_that_is_partly_converted() {
         }
     }
     assert!((5..20).contains(&refusals), "{refusals}");
+}
+
+#[tokio::test]
+async fn directory_refuses_other_partitions() {
+    let (disk, _) = single_server().await;
+    let mut config = node_config("n1:8081");
+    config.cluster.partitioning = "k2".parse().expect("legal");
+    let as_node = convert_if_needed(&disk, &config).map(drop);
+    let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
+    let alone = open_directory(
+        &directory,
+        options(JournalDriver::Owner),
+        config.cluster.layout(),
+        3,
+        |_| 0,
+    );
+    for refused in [as_node, alone.map(drop)] {
+        let error = refused.expect_err("other patterns").to_string();
+        assert!(error.contains("has the partitions `k1`"), "{error}");
+    }
 }

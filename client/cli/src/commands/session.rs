@@ -30,6 +30,10 @@ pub(crate) enum SessionCommand {
         /// The session ends this long after its last renewal, at most a day
         #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "30s")]
         ttl: Ttl,
+
+        /// Keep the session in the shard of this partition, or of any key in it
+        #[arg(long, value_name = "PREFIX")]
+        partition: Option<String>,
     },
     /// Begin the time to live again: exit code 3 if the session has ended
     Renew { id: SessionId },
@@ -43,8 +47,11 @@ pub(crate) async fn run(context: &Context, command: SessionCommand) -> Result<()
     let client = &context.client;
     let alive = |id: SessionId| json!({ "session": id, "ttl": id.ttl() });
     match command {
-        SessionCommand::Open { ttl } => {
-            let id = client.open_session(ttl.into()).await?.id();
+        SessionCommand::Open { ttl, partition } => {
+            let id = match partition {
+                Some(partition) => client.open_session_in(&partition, ttl.into()).await?.id(),
+                None => client.open_session(ttl.into()).await?.id(),
+            };
             print(context, id, &alive(id))
         }
         SessionCommand::Renew { id } => {

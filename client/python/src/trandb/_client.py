@@ -189,10 +189,13 @@ class AsyncClient(AsyncWriter, Resource):
         return await AsyncWatch(self._sender, ("key", check_key(key)), after, initial)._begin()
 
     @opening
-    async def session(self, ttl: Seconds = 30, *, keep_alive: bool = True) -> AsyncSession:
-        """Opens a session that ends `ttl` after its last renewal. With `keep_alive` the client renews it."""
+    async def session(self, ttl: Seconds = 30, *, keep_alive: bool = True, partition: str = "") -> AsyncSession:
+        """Opens a session that ends `ttl` after its last renewal. With `keep_alive` the client renews it.
+
+        It lives in the shard of `partition`, which may be any key or prefix in a partition of the database.
+        """
         check_flags(keep_alive=keep_alive)
-        return await AsyncSession._open(self._sender, to_ttl(ttl), keep_alive)
+        return await AsyncSession._open(self._sender, to_ttl(ttl), keep_alive, check_prefix(partition, "a partition"))
 
     @opening
     async def session_by_id(self, id: str, *, keep_alive: bool = False) -> AsyncSession:

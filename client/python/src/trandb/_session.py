@@ -25,14 +25,15 @@ class AsyncSession(AsyncHolding):
         self._sender, self._id = sender, id
 
     @staticmethod
-    async def _open(sender: Sender, ttl: int, keep_alive: bool) -> "AsyncSession":
+    async def _open(sender: Sender, ttl: int, keep_alive: bool, partition: str = "") -> "AsyncSession":
         def parse(response: Response) -> AsyncSession:
             session = AsyncSession(sender, response.json()["session"])
             session._lease.extend(response.sent_at)
             return session
 
+        options = {"ttl": ttl, "partition": partition} if partition else {"ttl": ttl}
         # It is retried like a read: a session whose response was lost has no keys, and expires.
-        session = await sender.send(post_json("/sessions", {"ttl": ttl}), parse)
+        session = await sender.send(post_json("/sessions", options), parse)
         if keep_alive:
             await session._keep_alive()
         return session

@@ -32,8 +32,8 @@ pub enum Call {
     OpenSnapshot(String, u64),
     /// Ends a snapshot.
     EndSnapshot(Snapshot),
-    /// Opens a session for some seconds.
-    OpenSession(u64),
+    /// Opens a session for some seconds, maybe in the partition of a prefix.
+    OpenSession(u64, Option<&'static str>),
     /// Begins the time to live of a session again.
     RenewSession(Session),
     /// Ends a session, and deletes its keys.

@@ -124,7 +124,7 @@ fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply
             text(&json["snapshot"])?,
             text(&json["watch"])?,
         ))?,
-        Call::OpenSession(_) | Call::RenewSession(_) => {
+        Call::OpenSession(..) | Call::RenewSession(_) => {
             Reply::Session(text(&json["session"])?, json["ttl"].as_u64()?)
         }
         Call::EndSnapshot(_) | Call::CloseSession(_) | Call::Probe(_) => Reply::Done,

@@ -120,7 +120,10 @@ fn encode(call: &Call) -> Message {
             Message::new("POST /snapshots").json(&json!({"prefix": prefix, "ttl": ttl}))
         }
         Call::EndSnapshot(snapshot) => Message::new(format!("DELETE /snapshots/{}", snapshot.id)),
-        Call::OpenSession(ttl) => Message::new("POST /sessions").json(&json!({"ttl": ttl})),
+        Call::OpenSession(ttl, Some(partition)) => {
+            Message::new("POST /sessions").json(&json!({"ttl": ttl, "partition": partition}))
+        }
+        Call::OpenSession(ttl, None) => Message::new("POST /sessions").json(&json!({"ttl": ttl})),
         Call::RenewSession(session) => Message::new(format!("POST /sessions/{}/renew", session.id)),
         Call::CloseSession(session) => Message::new(format!("DELETE /sessions/{}", session.id)),
         Call::Probe(probe) => {

@@ -37,7 +37,8 @@ const KINDS: [(usize, Option<Feature>, Draw); 21] = [
         it.snapshot().map(Call::EndSnapshot)
     }),
     (2, Some(Feature::Sessions), |it| {
-        Some(Call::OpenSession(*it.choices.pick(&[4, 2, 1])))
+        let partition = (!it.program.partitions.is_empty()).then(|| it.prefix());
+        Some(Call::OpenSession(*it.choices.pick(&[4, 2, 1]), partition))
     }),
     (2, Some(Feature::Sessions), |it| {
         it.session().map(Call::RenewSession)

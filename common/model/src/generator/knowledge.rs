@@ -74,7 +74,7 @@ impl Knowledge {
                     .for_each(|found| self.note_rows(found));
                 self.versions.extend(committed.versions.clone());
             }
-            (Call::OpenSession(_), Reply::Session(id, _)) => self.sessions.push(Session {
+            (Call::OpenSession(..), Reply::Session(id, _)) => self.sessions.push(Session {
                 id: id.clone(),
                 owner: request.token,
             }),

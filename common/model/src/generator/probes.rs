@@ -26,7 +26,7 @@ pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
         NO_SUCH_MEMBER,
     ),
     admin(
-        "POST /cluster/reshard?count=1001",
+        "POST /cluster/reshard?count=1001&partitions=w/",
         &["cluster_conflict", "invalid_query"],
     ),
     admin(

@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Choices, KEYS};
 
+/// The patterns of partitions. They overlap, and a prefix of a run may span their partitions, equal one, or lie in one.
+const PATTERNS: [&str; 8] = [
+    "w/*/", "w/*/", "*/*/", "w/a", "w/a/", "w/n/", "w/*/1", "w/*0",
+];
+
 /// A part of the API that a run turns on or off. Plain reads, writes and transactions are always on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Feature {
@@ -83,6 +88,9 @@ pub struct Program {
     pub pause_ms_max: usize,
     /// The bytes of a fuzzer, which decide the calls in place of the seed.
     pub decisions: Option<Vec<u8>>,
+    /// The patterns of the database's partitions. They must change no reply.
+    #[serde(default)]
+    pub partitions: Vec<String>,
 }
 
 impl Program {
@@ -100,7 +108,19 @@ impl Program {
             keys: *choices.pick(&[3, 5, 8, KEYS.len()]),
             pause_ms_max: 3_000,
             decisions: None,
+            partitions: if choices.one_in(3) {
+                Self::draw_partitions(choices)
+            } else {
+                Vec::new()
+            },
         }
+    }
+
+    /// Draws one to three patterns.
+    pub fn draw_partitions(choices: &mut Choices) -> Vec<String> {
+        (0..=choices.below(3))
+            .map(|_| (*choices.pick(&PATTERNS)).to_owned())
+            .collect()
     }
 
     /// Whether a feature is on.
@@ -116,11 +136,12 @@ impl fmt::Display for Program {
             clients,
             calls,
             keys,
+            partitions,
             ..
         } = self;
         write!(
             f,
-            "{calls} calls of {clients} client(s) on {keys} keys, with {features:?}"
+            "{calls} calls of {clients} client(s) on {keys} keys, with {features:?} and the partitions {partitions:?}"
         )
     }
 }

@@ -24,6 +24,8 @@ pub struct Environment {
     pub tolerance: Tolerance,
     /// In a cluster the events of unrelated writes need not have the order of real time.
     pub is_cluster: bool,
+    /// The watch of a partition may order concurrent transactions differently from other watches.
+    pub has_partitions: bool,
     /// Whether nodes or shards may fail or be slow.
     pub has_faults: bool,
     /// Whether a process may restart, and so lose what it has in memory only.

@@ -218,7 +218,7 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 && next.is_some() == (*deleted > 0 && *remaining > 0);
             ensure(fits, "a deletion has the wrong length")
         }
-        (Call::OpenSession(ttl), Reply::Session(_, granted)) => {
+        (Call::OpenSession(ttl, _), Reply::Session(_, granted)) => {
             ensure(ttl == granted, "a session has another time to live")
         }
         (Call::RenewSession(session), Reply::Session(id, _)) => {

@@ -183,7 +183,7 @@ impl<'a> Splitter<'a> {
             (Call::Read(query, None), _) => self.add_read(record, query),
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
             (Call::DeleteMany(page), _) => self.add_deletion(record, page)?,
-            (Call::OpenSession(ttl), Reply::Session(id, _)) => {
+            (Call::OpenSession(ttl, _), Reply::Session(id, _)) => {
                 self.add(record, Action::OpenSession(id, *ttl));
             }
             (Call::RenewSession(session), _) if is_undecided => {

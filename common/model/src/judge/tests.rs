@@ -240,7 +240,7 @@ fn session_ends_in_time_and_stays_ended() {
         id: "s".into(),
         owner: None,
     };
-    let opened = || new().call(0, Call::OpenSession(1), Reply::Session("s".into(), 1));
+    let opened = || new().call(0, Call::OpenSession(1, None), Reply::Session("s".into(), 1));
     let under_it = || {
         of(Write::Put(
             KEY.into(),
@@ -525,7 +525,7 @@ fn key_of_a_session_counts_until_the_session_may_end() {
     let history = |time| {
         let write = Write::Put(KEY.into(), "1".into(), None, Some(session.clone()));
         new()
-            .call(0, Call::OpenSession(1), Reply::Session("s".into(), 1))
+            .call(0, Call::OpenSession(1, None), Reply::Session("s".into(), 1))
             .commit(100, of(write), "1")
             .call(
                 time,

@@ -142,11 +142,32 @@ pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
         }
     }
     cut.before.extend(earlier.into_values().flatten());
-    let is_in_order =
-        history.environment.is_cluster || cut.after.is_sorted_by(|later, earlier| later > earlier);
+    let is_in_order = history.environment.is_cluster
+        || cut.after.is_sorted_by(|later, earlier| later > earlier)
+        || history.environment.has_partitions && follows_real_time(&cut.after, history);
     is_in_order
         .then_some(cut)
         .ok_or_else(|| format!("two watches have different orders: {:?}", watch.request))
+}
+
+/// Whether no event follows that of a transaction which began after its own had ended. `events` has the last one first.
+fn follows_real_time(events: &[usize], history: &History) -> bool {
+    let causes = events
+        .iter()
+        .filter_map(|index| cause(&history.events[*index], history));
+    let causes: Vec<_> = causes.map(|(record, _)| record).collect();
+    let began_before_end_of = |earlier: &Record, later: &Record| {
+        let mut copies = history
+            .records
+            .iter()
+            .filter(|copy| copy.request.call == earlier.request.call);
+        copies.any(|copy| copy.invoked < later.completed)
+    };
+    causes.iter().enumerate().all(|(at, later)| {
+        causes[at..]
+            .iter()
+            .all(|earlier| began_before_end_of(earlier, later))
+    })
 }
 
 /// Whether two watches show the same change. A full watch has no versions, and others have no large values.

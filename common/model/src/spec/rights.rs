@@ -104,7 +104,7 @@ impl Token {
                 uses_keys && self.permits_transaction(transaction)
             }
             Call::DeleteMany(page) => self.updates(&page.range.prefix),
-            Call::Status(_) | Call::Abort(_) | Call::OpenSession(_) => uses_keys,
+            Call::Status(_) | Call::Abort(_) | Call::OpenSession(..) => uses_keys,
             Call::OpenSnapshot(prefix, _) => self.reads(prefix),
             Call::EndSnapshot(snapshot) => self.reads(&snapshot.prefix),
             Call::RenewSession(session) | Call::CloseSession(session) => {

@@ -16,7 +16,7 @@ use trandb_cluster::{
     peer::MemberId,
     protocol::SUPPORTED,
 };
-use trandb_common::{Key, Value, Version};
+use trandb_common::{Key, Partitioning, Value, Version};
 use trandb_engine::{
     AttemptId, Command, Commit, Condition, Decision, Digest, Finalize, HomeDecision, LogTime,
     Reply, Resolve, ResolveScope, Shard, ShardId, TransactionId, VersionedValue,
@@ -60,6 +60,7 @@ fn new_map() -> ClusterMap {
         cluster: ClusterId(1),
         config: ClusterConfig {
             shards: NonZeroU16::MIN,
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::MIN,
             version_epoch: 1,
             outcome_bytes: 0,

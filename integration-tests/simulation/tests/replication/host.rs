@@ -14,7 +14,7 @@ use trandb_cluster::{
     node::{AdminError, Config, ExitReason, LoadError, Node, RecoveryMode, StoredNode},
     protocol::SUPPORTED,
 };
-use trandb_common::Key;
+use trandb_common::{Key, Partitioning};
 use trandb_engine::{LogTime, ReadReply, route};
 use trandb_simulation::{
     SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn, with_seed,
@@ -72,6 +72,7 @@ fn config(host: usize, process: u64, plan: &Plan, world: &World) -> Config {
         bootstrap_expect: if founds { plan.founders } else { JOIN_ONLY },
         cluster: ClusterConfig {
             shards: NonZeroU16::new(plan.shards).expect("some"),
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::new(plan.replicas).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
@@ -186,7 +187,7 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
     {
         let mut world = world.lock();
         world.nodes.insert(host, (first_process, node.clone()));
-        world.admin.open(host, &node);
+        world.admin.open(host, &node, Partitioning::NONE);
     }
     spawn_clients((host, process), &node, &plan, &world);
     spawn(operator::run(host, node.clone(), world.clone()));

@@ -18,7 +18,7 @@ use trandb_cluster::{
     group::Settings,
     node::{Config, Node, RecoveryMode, Router},
 };
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Partitioning, Value};
 use trandb_engine::{Command, Condition, LogTime, route};
 use trandb_simulation::{
     SimulatedListener, SimulatedNetwork, find_divergence, host_name, network, peer_address,
@@ -67,6 +67,7 @@ fn config(host: usize, shards: u16, read_lease: bool) -> Config {
         },
         cluster: ClusterConfig {
             shards: NonZeroU16::new(shards).expect("some"),
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::new(3).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,

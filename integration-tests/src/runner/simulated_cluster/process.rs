@@ -171,6 +171,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
         },
         cluster: ClusterConfig {
             shards: shard_count(scenario),
+            partitioning: scenario.founding_layout().partitioning().clone(),
             replicas: NonZeroU8::new(plan.replicas).unwrap_or(NonZeroU8::MIN),
             version_epoch: scenario.setup.epoch,
             outcome_bytes: trandb_common::limits::OUTCOME_BYTES_MAX,
@@ -238,10 +239,10 @@ async fn run_process(
         SimulatedNetwork,
         listener,
     )?;
-    let replicated = ReplicatedShards::new(node.clone(), shard_count(scenario));
+    let replicated = ReplicatedShards::new(node.clone(), scenario.founding_layout());
     let open = replicated.open();
     spawn(async move {
-        open.await.expect("the same number of shards");
+        open.await.expect("the same layout");
     });
     let with_failpoints = Hooked::new(
         replicated,
@@ -281,7 +282,10 @@ async fn run_process(
     );
     let (request, queue) = mpsc::unbounded_channel();
     let stop = Arc::new(Notify::new());
-    cluster.lock().admin.open(host, &node);
+    cluster
+        .lock()
+        .admin
+        .open(host, &node, scenario.partitioning());
     let was_removed = Arc::new(AtomicBool::new(false));
     spawn(stop_when_removed(
         node.clone(),

@@ -361,7 +361,7 @@ impl Bootstrapper {
             return None;
         }
         let members = here.values().map(|member| (*member).clone()).collect();
-        let plan = BootstrapPlan::new(self.config, members)?;
+        let plan = BootstrapPlan::new(self.config.clone(), members)?;
         plan.is_initiated_by(&self.me).then_some(plan)
     }
 

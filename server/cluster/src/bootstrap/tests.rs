@@ -26,6 +26,7 @@ fn node_info(host: usize) -> NodeInfo {
 fn cluster_config() -> ClusterConfig {
     ClusterConfig {
         shards: NonZeroU16::MIN,
+        partitioning: trandb_common::Partitioning::NONE,
         version_epoch: 1,
         replicas: NonZeroU8::MIN,
         outcome_bytes: 1,

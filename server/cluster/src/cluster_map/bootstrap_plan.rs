@@ -1,40 +1,16 @@
 //! The beginning of a cluster: its configuration and its initial members.
 
-use std::num::{NonZeroU8, NonZeroU16};
-
 use serde::{Deserialize, Serialize};
-use trandb_database::protocol::ProtocolVersion;
+use trandb_database::protocol::PARTITIONS;
 
-use super::NodeInfo;
-use crate::ids::{ClusterId, Epoch, NodeId};
+use super::{NodeInfo, cluster_config::ClusterConfig};
+use crate::ids::{ClusterId, NodeId};
 
 /// Identifies one start of a process without data: a random number. No process has the default, 0.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct IncarnationId(pub u128);
-
-/// The configuration with which a cluster begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ClusterConfig {
-    /// The number of shards.
-    pub shards: NonZeroU16,
-    /// The number of voters in each shard, if there are that many nodes.
-    pub replicas: NonZeroU8,
-    /// The first epoch in the versions of values. No earlier cluster may have used it.
-    pub version_epoch: u64,
-    /// Memory for transaction outcomes in each shard, in bytes.
-    pub outcome_bytes: u64,
-    /// The version of the protocol that the cluster begins with.
-    pub protocol: ProtocolVersion,
-}
-
-impl ClusterConfig {
-    /// The epoch in the versions of a group's values. It grows with the group's `epoch`.
-    pub(crate) fn version_epoch_at(&self, epoch: Epoch) -> u64 {
-        self.version_epoch.wrapping_add(epoch.0 - Epoch::FIRST.0)
-    }
-}
 
 /// An incarnation that takes part in the bootstrap of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -58,7 +34,10 @@ pub struct BootstrapPlan {
 
 impl BootstrapPlan {
     /// Builds a plan from members in any order. Returns `None` without members.
-    pub(crate) fn new(config: ClusterConfig, mut members: Vec<InitialMember>) -> Option<Self> {
+    pub(crate) fn new(mut config: ClusterConfig, mut members: Vec<InitialMember>) -> Option<Self> {
+        if !config.partitioning.is_empty() {
+            config.protocol = config.protocol.max(PARTITIONS);
+        }
         members.sort_by(|a, b| a.info.name.cmp(&b.info.name));
         let cluster = ClusterId(members.first()?.incarnation.0);
         Some(Self {

@@ -6,6 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Partitioning;
 use trandb_database::protocol::{ProtocolVersion, VersionRange};
 use trandb_engine::ShardId;
 
@@ -72,6 +73,10 @@ pub enum MapCommand {
     ReshardWithout(NonZeroU16, BTreeSet<NodeId>),
     /// Like [`RecordShards`](Self::RecordShards), while these members do not respond.
     RecordShardsWithout(NonZeroU16, BTreeSet<NodeId>),
+    /// Like [`ReshardWithout`](Self::ReshardWithout), with the patterns of partitions.
+    ReshardPartitioned(NonZeroU16, BTreeSet<NodeId>, Partitioning),
+    /// Like [`RecordShardsWithout`](Self::RecordShardsWithout), for splits by these patterns.
+    RecordPartitionedShards(NonZeroU16, BTreeSet<NodeId>, Partitioning),
 }
 
 /// A request for a node id.

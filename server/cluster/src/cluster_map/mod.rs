@@ -51,6 +51,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Partitioning;
 use trandb_database::protocol::{HEALTH_REPORTS, ProtocolVersion};
 use trandb_engine::ShardId;
 
@@ -62,13 +63,16 @@ use crate::{
 };
 
 mod bootstrap_plan;
+mod cluster_config;
 mod command;
+mod partitions;
 mod placement;
 mod resharding;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use bootstrap_plan::{BootstrapPlan, ClusterConfig, IncarnationId, InitialMember};
+pub use bootstrap_plan::{BootstrapPlan, IncarnationId, InitialMember};
+pub use cluster_config::ClusterConfig;
 pub use command::{MapCommand, MapReply, Registration};
 use placement::PlacementNode;
 use resharding::Resharding;
@@ -171,6 +175,9 @@ pub struct ClusterMap {
     /// `None` until the first resharding. Not in the encoding of earlier versions either.
     #[serde(skip)]
     resharding: Option<Resharding>,
+    /// The patterns that a resharding has chosen. Not in the encoding of earlier versions either.
+    #[serde(skip)]
+    partitioning: Partitioning,
 }
 
 impl ClusterMap {
@@ -206,6 +213,7 @@ impl ClusterMap {
             departing: BTreeMap::new(),
             replicas: None,
             resharding: None,
+            partitioning: Partitioning::NONE,
         };
         map.place_groups();
         map
@@ -214,6 +222,15 @@ impl ClusterMap {
     /// Encodes the map. The fields of later versions follow the others, as far as they are in use.
     pub fn encode(&self) -> Vec<u8> {
         let encoded = match (self.replicas, &self.resharding) {
+            (Some(replicas), Some(resharding)) if !self.partitioning.is_empty() => {
+                postcard::to_stdvec(&(
+                    self,
+                    &self.departing,
+                    replicas,
+                    resharding,
+                    &self.partitioning,
+                ))
+            }
             (Some(replicas), Some(resharding)) => {
                 postcard::to_stdvec(&(self, &self.departing, replicas, resharding))
             }
@@ -236,7 +253,12 @@ impl ClusterMap {
             map.replicas = Some(replicas);
         }
         if !rest.is_empty() {
-            map.resharding = Some(postcard::from_bytes(rest)?);
+            let resharding;
+            (resharding, rest) = postcard::take_from_bytes(rest)?;
+            map.resharding = Some(resharding);
+        }
+        if !rest.is_empty() {
+            map.partitioning = postcard::from_bytes(rest)?;
         }
         Ok(map)
     }
@@ -603,9 +625,19 @@ impl StateMachine for ClusterMap {
             MapCommand::Retire { node } => self.retire(*node),
             MapCommand::SetReplicas(replicas) => self.set_replicas(*replicas),
             MapCommand::Reshard(target) => self.reshard(*target, &BTreeSet::new()),
-            MapCommand::RecordShards(count) => self.record_shards(*count, &BTreeSet::new()),
+            MapCommand::RecordShards(count) => {
+                self.record_layout(*count, &BTreeSet::new(), &Partitioning::NONE)
+            }
             MapCommand::ReshardWithout(target, absent) => self.reshard(*target, absent),
-            MapCommand::RecordShardsWithout(count, absent) => self.record_shards(*count, absent),
+            MapCommand::RecordShardsWithout(count, absent) => {
+                self.record_layout(*count, absent, &Partitioning::NONE)
+            }
+            MapCommand::ReshardPartitioned(target, absent, patterns) => {
+                self.reshard_partitioned(*target, absent, patterns)
+            }
+            MapCommand::RecordPartitionedShards(count, absent, patterns) => {
+                self.record_layout(*count, absent, patterns)
+            }
             MapCommand::Recover {
                 shard,
                 epoch,
@@ -622,6 +654,10 @@ impl StateMachine for ClusterMap {
             | MapCommand::ReshardWithout(_, members)
             | MapCommand::RecordShardsWithout(_, members) => {
                 COMMAND_BYTES + size_of::<NodeId>() * members.len()
+            }
+            MapCommand::ReshardPartitioned(_, members, patterns)
+            | MapCommand::RecordPartitionedShards(_, members, patterns) => {
+                COMMAND_BYTES + size_of::<NodeId>() * members.len() + patterns.to_string().len()
             }
             MapCommand::Register(Registration { info, .. }) | MapCommand::Return { info, .. } => {
                 let NodeInfo {

@@ -22,6 +22,7 @@ fn bootstrap_plan() -> BootstrapPlan {
         cluster: crate::ids::ClusterId(11),
         config: ClusterConfig {
             shards: NonZeroU16::new(2).expect("not 0"),
+            partitioning: trandb_common::Partitioning::NONE,
             replicas: NonZeroU8::new(3).expect("not 0"),
             version_epoch: 5,
             outcome_bytes: 1_000,

@@ -65,6 +65,7 @@ async fn start_nodes(memory_limit: u64, disks: &[SimulatedDisk]) -> Vec<Node> {
             bootstrap_expect: 3,
             cluster: ClusterConfig {
                 shards: NonZeroU16::MIN,
+                partitioning: trandb_common::Partitioning::NONE,
                 replicas: NonZeroU8::new(3).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1_000_000,

@@ -102,7 +102,7 @@ impl MemberBuilder {
             node,
         };
         let factory = Arc::new(ReplicaFactory {
-            layout: Arc::new(KnownLayout::new(plan.config.shards)),
+            layout: Arc::new(KnownLayout::new(plan.config.layout())),
             plan,
             settings: self.config.settings.clone(),
             peers: Arc::clone(&self.peers),

@@ -45,6 +45,7 @@ use std::{
 };
 
 use tokio::time::{Instant, timeout_at};
+use trandb_common::Partitioning;
 use trandb_database::{clock::Clock, protocol::ProtocolVersion, task};
 use trandb_engine::ShardId;
 use trandb_storage::JournalStats;
@@ -209,7 +210,7 @@ impl Node {
             IncarnationId((config.random)()),
             config.info.clone(),
             config.bootstrap_expect,
-            config.cluster,
+            config.cluster.clone(),
         );
         if let Some(commitment) = commitment {
             bootstrapper.resume(commitment);
@@ -455,14 +456,19 @@ impl Node {
     }
 
     /// Doubles the shards until there are `count`. Returns once that is decided: the leaders then split one shard after
-    /// another. Idempotent.
+    /// another. Without patterns in `partitioning` the cluster keeps its own. Idempotent.
     ///
     /// # Errors
     ///
     /// Nothing has changed, except after [`AdminError::Unknown`].
-    pub async fn reshard(&self, count: NonZeroU16, deadline: Instant) -> Result<(), AdminError> {
+    pub async fn reshard(
+        &self,
+        count: NonZeroU16,
+        partitioning: Partitioning,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
         let member = self.member.get().ok_or(AdminError::Unknown)?;
-        member.admin.reshard(count, deadline).await
+        member.admin.reshard(count, partitioning, deadline).await
     }
 
     /// Recovers every group that has neither a leader nor a majority that could elect one, from the

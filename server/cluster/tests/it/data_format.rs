@@ -18,7 +18,7 @@ use trandb_cluster::{
     peer::network::Tcp,
     protocol::SUPPORTED,
 };
-use trandb_common::{Key, Value, Version};
+use trandb_common::{Key, Partitioning, Value, Version};
 use trandb_engine::{
     AttemptId, Backup, BackupStep, Command, Condition, LogTime, ReadReply, ShardId, VersionedValue,
 };
@@ -53,6 +53,7 @@ async fn start(path: &Path, random: u128, log_bytes: u64) -> (Node, Router) {
         bootstrap_expect: 1,
         cluster: ClusterConfig {
             shards: NonZeroU16::MIN,
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::MIN,
             version_epoch: 1,
             outcome_bytes: 100_000,

@@ -23,7 +23,7 @@ use trandb_cluster::{
     },
     peer::network::Tcp,
 };
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Partitioning, Value};
 use trandb_engine::{
     AttemptId, Command, Condition, Coordinator, Decision, Effect, Finalize, HomeDecision, LogTime,
     Mutation, ReadReply, Reply, ShardId, Transaction, TransactionId, TransactionOps,
@@ -47,6 +47,7 @@ fn config(name: &str, addr: &str, seeds: &[String]) -> Config {
         bootstrap_expect: seeds.len(),
         cluster: ClusterConfig {
             shards: NonZeroU16::new(3).expect("not 0"),
+            partitioning: Partitioning::NONE,
             replicas: NonZeroU8::new(3).expect("not 0"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,

@@ -128,6 +128,9 @@ impl<S: Shards> Database<S> {
         };
         let admin = self.shards.cluster_admin();
         let mut overview = admin.map_or_else(single_server, ClusterAdmin::report);
+        if admin.is_none() {
+            overview.partitions = self.shards.layout().partitioning().patterns().to_vec();
+        }
         overview.database = match admin {
             Some(_) => overview.report.status.database_of_cluster(),
             None => Some(format!("{:016x}", self.id)),

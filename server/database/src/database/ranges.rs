@@ -1,4 +1,4 @@
-//! Listings and counts over all shards.
+//! Listings and counts over all shards, or over the shard of one partition.
 //!
 //! Each read sees all writes that were answered before it began: it passes the
 //! [commit barrier](crate::commit_barrier) first. Deletions by prefix and exports consist of these reads.
@@ -27,7 +27,7 @@ use crate::{
     commit_barrier::await_commits,
     first_keys::keep_first_keys,
     protocol,
-    shards::{ShardQueries as _, in_one_layout, shard_ids, speaks},
+    shards::{ShardQueries as _, in_one_layout, speaks},
     snapshots::LEASE,
     sync::Instant,
     watch,
@@ -103,7 +103,7 @@ impl<S: Shards> Database<S> {
         self.settle_expiries(layout, &listing).await?;
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
-        for shard in layout.shards() {
+        for shard in layout.shards_of(&listing.prefix) {
             keys.extend(match shown {
                 _ if !folders.is_flat() => {
                     let query = FolderQuery {
@@ -193,11 +193,10 @@ impl<S: Shards> Database<S> {
         await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
         range.now = *time.get_or_init(|| self.now());
         self.settle_expiries(layout, &range).await?;
+        let shards = layout.shards_of(&range.prefix);
         let query = Query::Count(range);
         let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let counts = layout
-            .shards()
-            .map(|shard| self.shards.query(shard, &query, deadline));
+        let counts = shards.map(|shard| self.shards.query(shard, &query, deadline));
         let count = |reply| match reply {
             QueryReply::Count(count) => Ok(count),
             _ => Err(Error::ShardUnavailable),
@@ -231,7 +230,7 @@ impl<S: Shards> Database<S> {
                 }
             }
         };
-        try_join_all(layout.shards().map(settle)).await?;
+        try_join_all(layout.shards_of(&range.prefix).map(settle)).await?;
         Ok(())
     }
 
@@ -247,10 +246,13 @@ impl<S: Shards> Database<S> {
         let give_up_at = tokio::time::Instant::now() + LOCK_WAIT_MAX;
         let mut attempts = 0;
         loop {
-            let before = watch::keep_change_logs(self.shards(), &self.logging_command()).await;
+            let layout = self.shards.layout();
+            let only = layout.route_prefix(&range.prefix);
+            let before =
+                watch::keep_change_logs(self.shards(), only, &self.logging_command()).await;
             let before = before.map_err(|_| Error::ShardUnavailable)?;
             let result = read(None).await?;
-            let checks = shard_ids(self.shards.count()).map(|shard| {
+            let checks = layout.one_or_all(only).map(|shard| {
                 let query = Query::Unchanged {
                     after: before.at(shard),
                     range: range.clone(),
@@ -266,7 +268,7 @@ impl<S: Shards> Database<S> {
                 .await?
                 .iter()
                 .all(|reply| *reply == QueryReply::Unchanged(true))
-                && before.0.len() == usize::from(self.shards.count().get());
+                && self.shards.layout() == layout;
             if !is_unchanged && self.snapshots.check_protocol().is_ok() {
                 let from_snapshot = async {
                     let ttl = Ttl::rounded_up(LEASE);

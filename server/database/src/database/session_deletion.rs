@@ -92,10 +92,11 @@ impl<S: Shards> Database<S> {
         if !(self.shards.is_replicated() && speaks(self.shards(), protocol::LISTED_HOLDERS)) {
             return Ok(None);
         }
-        let counts = self
-            .shards
-            .layout()
-            .shards()
+        let shards = self
+            .shards_of_session(session, self.shards.layout())
+            .await?;
+        let counts = shards
+            .into_iter()
             .map(|shard| self.estimate_keys(session, shard));
         let keys: u64 = try_join_all(counts).await?.into_iter().sum();
         if keys <= SMALL_SESSION_KEYS {
@@ -166,7 +167,7 @@ impl<S: Shards> Database<S> {
         layout: Layout,
         deadline: Instant,
     ) -> Result<Deletion, Error> {
-        let queries = stream::iter(layout.shards().collect::<Vec<_>>())
+        let queries = stream::iter(self.shards_of_session(session, layout).await?)
             .map(|shard| self.keys_of(session, shard, deadline));
         let mut replies = queries.buffered(KEY_QUERIES_MAX);
         let (mut keys, mut bytes) = (Vec::new(), 0);

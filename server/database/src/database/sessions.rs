@@ -17,8 +17,8 @@ use trandb_common::{
     wire::sessions::{ListedSession, SessionPage},
 };
 use trandb_engine::{
-    Command, Layout, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery, SessionReply,
-    SessionState, SessionStep, ShardId,
+    Command, Layout, LogTime, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery,
+    SessionReply, SessionState, SessionStep, ShardId,
 };
 
 use crate::{
@@ -54,7 +54,36 @@ impl<S: Shards> Database<S> {
         let session = drawn
             .find(|session| self.has_leader(self.shard_of(&session.key())))
             .unwrap_or_else(draw);
-        let open = SessionStep::Open(self.now().after(ATTEMPT_GRACE));
+        self.start_session(session, SessionStep::Open).await
+    }
+
+    /// Like [`open_session`](Self::open_session), in the shard of the partition of `prefix` if it has one.
+    pub async fn open_session_in(
+        &self,
+        prefix: &str,
+        owner: SessionOwner,
+        ttl: Ttl,
+    ) -> Result<SessionId, Error> {
+        let layout = self.shards.layout();
+        let Some(slot) = layout.slot_of_prefix(prefix) else {
+            return self.open_session(owner, ttl).await;
+        };
+        // An id with the partition's slot follows the partition through all splits. About one in a thousand has it.
+        let session = loop {
+            let drawn = SessionId::new(self.transactions.context().random(), owner, ttl);
+            if layout.slot(&drawn.key()) == slot {
+                break drawn;
+            }
+        };
+        self.start_session(session, SessionStep::OpenLocal).await
+    }
+
+    async fn start_session(
+        &self,
+        session: SessionId,
+        open: fn(LogTime) -> SessionStep,
+    ) -> Result<SessionId, Error> {
+        let open = open(self.now().after(ATTEMPT_GRACE));
         match self.session_step(session, open).await? {
             SessionState::Alive => Ok(session),
             SessionState::Ended => Err(Error::ShardUnavailable),
@@ -157,6 +186,18 @@ impl<S: Shards> Database<S> {
                 _ => return Err(Error::ShardUnavailable),
             }
         }
+    }
+
+    /// Returns the shards that may have keys of a session that has ended.
+    pub(super) async fn shards_of_session(
+        &self,
+        session: SessionId,
+        layout: Layout,
+    ) -> Result<Vec<ShardId>, Error> {
+        let (own, query) = (layout.route(&session.key()), SessionQuery::IsLocal(session));
+        let is_local = !layout.partitioning().is_empty()
+            && self.ask_about_sessions(own, query).await? == SessionReply::IsLocal(true);
+        Ok(layout.one_or_all(is_local.then_some(own)).collect())
     }
 
     pub(super) async fn ask_about_sessions(

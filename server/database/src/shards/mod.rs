@@ -5,6 +5,7 @@
 //! and a function call, `trandb-cluster` a Raft group per shard.
 
 mod boxed;
+mod founding_layout;
 mod queries;
 mod stats;
 
@@ -16,7 +17,9 @@ use trandb_common::{Key, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_storage::{DiskFull, JournalStats};
 
-pub use self::{boxed::BoxedShards, queries::ShardQueries, stats::ShardStats};
+pub use self::{
+    boxed::BoxedShards, founding_layout::founding_layout, queries::ShardQueries, stats::ShardStats,
+};
 use crate::{
     cluster_admin::ClusterAdmin,
     memory::{MemoryReport, OUTCOME_DIVISOR},

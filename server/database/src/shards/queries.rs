@@ -106,7 +106,17 @@ pub trait ShardQueries: Shards {
 
     /// [Probes](Self::probe) all shards.
     fn probe_all(&self) -> impl Future<Output = Result<(), ShardError>> + Send {
-        try_join_all(self.layout().shards().map(|shard| self.probe(shard))).map_ok(drop)
+        self.probe_prefix("")
+    }
+
+    /// [Probes](Self::probe) the shards that may have keys with `prefix`.
+    fn probe_prefix(&self, prefix: &str) -> impl Future<Output = Result<(), ShardError>> + Send {
+        try_join_all(
+            self.layout()
+                .shards_of(prefix)
+                .map(|shard| self.probe(shard)),
+        )
+        .map_ok(drop)
     }
 
     /// Returns the transactions that are unfinished at `shard` since log time `since` or earlier, at most `limit`

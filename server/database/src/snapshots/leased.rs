@@ -81,7 +81,10 @@ impl<S: Shards> Snapshots<S> {
         task::spawn(async move {
             while timeout(LEASE_INTERVAL, &mut dropped).await.is_err() {
                 if can_extend {
-                    snapshots.round_of(snapshot.id()).extend(term).await;
+                    snapshots
+                        .round_of(snapshot.id(), snapshot.only)
+                        .extend(term)
+                        .await;
                 }
             }
             drop(snapshot);

@@ -16,7 +16,8 @@ use crate::{Shards, error::Error, protocol, shards::speaks, sync::Instant};
 const SHARDS_AT_ONCE: usize = 8;
 
 impl<S: Shards> Snapshots<S> {
-    /// Lists the snapshots of which any shard has a view. All shards have the same ones, so one that responds is enough.
+    /// Lists the snapshots of which any shard has a view. One shard that responds is enough. The list then lacks the
+    /// snapshots of the other shards' partitions.
     pub async fn list_open(&self) -> Result<SnapshotList, Error> {
         if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
             return Err(Error::NoListOfHolders);

@@ -2,21 +2,27 @@
 //!
 //! A snapshot is a [view](trandb_engine::ViewCommand) in every shard, all with one id. This process keeps nothing of
 //! it. `round` opens the views, `reads` combines their replies, and `listing` finds them for an operator.
-//! `leased` serves the readers in this process.
+//! `leased` serves the readers in this process. A snapshot of one partition has a view only in that shard, to which its
+//! `id` leads.
 
+mod id;
 mod leased;
 mod listing;
 mod reads;
 mod round;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use tokio::{
     sync::{Mutex, oneshot},
     time::Instant,
 };
 use trandb_common::{SnapshotId, Ttl};
-use trandb_engine::{AttemptId, Cursor};
+use trandb_engine::{AttemptId, Cursor, ShardId, ViewError};
 use trandb_trace::Instrument as _;
 
 pub(crate) use self::leased::{LEASE, LeasedSnapshot};
@@ -48,13 +54,16 @@ struct Pace {
     has_failed: bool,
 }
 
+/// A running round holds the lock.
+type SharedPace = Arc<Mutex<Option<Pace>>>;
+
 /// The snapshots over some shards. Clones share the pace of their lock rounds.
 #[derive(Debug)]
 pub struct Snapshots<S> {
     shards: Arc<S>,
     context: Arc<TransactionContext>,
-    /// A running round holds the lock.
-    next_round: Arc<Mutex<Option<Pace>>>,
+    /// The rounds of all shards take turns, and so do those of each shard alone.
+    paces: Arc<std::sync::Mutex<BTreeMap<Option<ShardId>, SharedPace>>>,
     /// The requests for leased snapshots, by their prefix.
     openings: Arc<SharedByKey<String, Openings>>,
 }
@@ -65,6 +74,8 @@ pub struct OwnedSnapshot<S: Shards> {
     /// `None` once it is kept.
     owner: Option<Snapshots<S>>,
     id: SnapshotId,
+    /// The only shard with a view, for a snapshot of one partition.
+    only: Option<ShardId>,
     cursor: Cursor,
 }
 
@@ -73,7 +84,7 @@ impl<S> Clone for Snapshots<S> {
         Self {
             shards: Arc::clone(&self.shards),
             context: Arc::clone(&self.context),
-            next_round: Arc::clone(&self.next_round),
+            paces: Arc::clone(&self.paces),
             openings: Arc::clone(&self.openings),
         }
     }
@@ -84,7 +95,7 @@ impl<S: Shards> Snapshots<S> {
         Self {
             shards,
             context,
-            next_round: Arc::default(),
+            paces: Arc::default(),
             openings: Arc::default(),
         }
     }
@@ -129,9 +140,8 @@ impl<S: Shards> Snapshots<S> {
         let (since, deadline) = (self.context.now(), Instant::now() + OPEN_TIMEOUT);
         let mut error = Error::TooManySnapshots;
         let mut lock_timeout = FIRST_ROUND_TIMEOUT;
-        while let Ok(mut next_round) =
-            tokio::time::timeout_at(deadline, self.next_round.lock()).await
-        {
+        let turns = self.pace_of(prefix);
+        while let Ok(mut next_round) = tokio::time::timeout_at(deadline, turns.lock()).await {
             if is_abandoned() || next_round.is_some_and(|pace| pace.next_at > deadline) {
                 break;
             }
@@ -140,13 +150,13 @@ impl<S: Shards> Snapshots<S> {
             }
             // A round without one shard would only hold up the writers of the others.
             if let Some(pace) = next_round.as_mut().filter(|pace| pace.has_failed)
-                && self.shards.probe_all().await.is_err()
+                && self.shards.probe_prefix(prefix).await.is_err()
             {
                 pace.next_at = Instant::now() + RETRY_DELAY;
                 error = Error::ShardUnavailable;
                 continue;
             }
-            let round = Round::new(&*self.shards, &self.context, since);
+            let round = Round::new(&*self.shards, &self.context, prefix, since);
             let began = Instant::now();
             let opened = round
                 .run(
@@ -164,7 +174,8 @@ impl<S: Shards> Snapshots<S> {
             let mut snapshot = OwnedSnapshot {
                 owner: Some(self.clone()),
                 id: round.view.0.into(),
-                cursor: Cursor(Vec::new()),
+                only: round.only,
+                cursor: Cursor::new(Vec::new()),
             };
             match opened {
                 Ok(cursor) => {
@@ -178,14 +189,31 @@ impl<S: Shards> Snapshots<S> {
         Err(error)
     }
 
+    fn pace_of(&self, prefix: &str) -> SharedPace {
+        let mut paces = self.paces.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(
+            paces
+                .entry(self.shards.layout().route_prefix(prefix))
+                .or_default(),
+        )
+    }
+
     /// Ends a snapshot. One that has ended stays so.
     pub async fn end(&self, snapshot: SnapshotId) -> Result<(), Error> {
         self.check_protocol()?;
-        self.round_of(snapshot).end_in_order().await
+        match self.only_viewer(snapshot).await {
+            Err(Error::Snapshot(ViewError::Ended)) => Ok(()),
+            only => self.round_of(snapshot, only?).end_in_order().await,
+        }
     }
 
-    fn round_of(&self, snapshot: SnapshotId) -> Round<'_, S> {
-        Round::of(&*self.shards, &self.context, AttemptId(snapshot.into()))
+    fn round_of(&self, snapshot: SnapshotId, only: Option<ShardId>) -> Round<'_, S> {
+        Round::of(
+            &*self.shards,
+            &self.context,
+            AttemptId(snapshot.into()),
+            only,
+        )
     }
 }
 
@@ -208,14 +236,14 @@ impl<S: Shards> OwnedSnapshot<S> {
 
 impl<S: Shards> Drop for OwnedSnapshot<S> {
     fn drop(&mut self) {
-        let id = self.id;
+        let (id, only) = (self.id, self.only);
         if let Some(snapshots) = self.owner.take()
             && tokio::runtime::Handle::try_current().is_ok()
         {
             task::spawn(async move {
                 // After two failures it ends with its lifetime.
-                if snapshots.round_of(id).end().await.is_err() {
-                    let _ = snapshots.round_of(id).end().await;
+                if snapshots.round_of(id, only).end().await.is_err() {
+                    let _ = snapshots.round_of(id, only).end().await;
                 }
             });
         }

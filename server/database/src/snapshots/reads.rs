@@ -13,7 +13,7 @@ use trandb_engine::{
     ViewError, ViewRead, ViewReply, Withheld,
 };
 
-use super::Snapshots;
+use super::{Snapshots, id::only_shard};
 use crate::{
     Shards,
     error::Error,
@@ -36,15 +36,31 @@ macro_rules! expect_reply {
 impl<S: Shards> Snapshots<S> {
     /// Returns the prefix of an open snapshot.
     pub async fn prefix(&self, snapshot: SnapshotId) -> Result<String, Error> {
-        let reply = self.ask(snapshot, ShardId(0), ViewRead::Prefix).await;
-        reply.and_then(expect_reply!(Prefix))
+        let reply = self.in_layout_of(snapshot, |layout| {
+            let shard = only_shard(snapshot, layout).unwrap_or(ShardId(0));
+            self.ask(snapshot, shard, ViewRead::Prefix)
+        });
+        reply.await.and_then(expect_reply!(Prefix))
+    }
+
+    /// Finds the shard with the view of a partition's snapshot. A split leaves that view at the parent. Returns `None` for a
+    /// snapshot of all shards.
+    pub(super) async fn only_viewer(&self, snapshot: SnapshotId) -> Result<Option<ShardId>, Error> {
+        self.in_layout_of(snapshot, |layout| async move {
+            let only = only_shard(snapshot, layout);
+            if let Some(shard) = only {
+                self.ask(snapshot, shard, ViewRead::Prefix).await?;
+            }
+            Ok(only)
+        })
+        .await
     }
 
     /// Like [`prefix`](Self::prefix), as long as any shard that responds has a view of the snapshot. A recovery ends only
     /// the view of its own shard.
     pub async fn prefix_of_remains(&self, snapshot: SnapshotId) -> Result<String, Error> {
         let of_first = self.prefix(snapshot).await;
-        if of_first.is_ok() {
+        if of_first.is_ok() || only_shard(snapshot, self.shards.layout()).is_some() {
             return of_first;
         }
         let others = self.shards.layout().shards().skip(1);
@@ -72,7 +88,7 @@ impl<S: Shards> Snapshots<S> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         for key in keys {
             parts
-                .entry(layout.route(key))
+                .entry(only_shard(snapshot, layout).unwrap_or_else(|| layout.route(key)))
                 .or_default()
                 .push(key.clone());
         }
@@ -98,7 +114,7 @@ impl<S: Shards> Snapshots<S> {
         } else {
             ViewRead::Page(read.clone(), self.shards.count())
         };
-        let outlines = self.ask_all(snapshot, &page, |reply| match reply {
+        let outlines = self.ask_all(snapshot, &read.range.prefix, &page, |reply| match reply {
             ViewReply::Page(part) => Ok((part, Withheld::default())),
             ViewReply::Outline(part, withheld) => Ok((part, withheld)),
             _ => Err(Error::ShardUnavailable),
@@ -130,7 +146,7 @@ impl<S: Shards> Snapshots<S> {
     ) -> Result<Vec<ListedEntry>, Error> {
         self.in_layout_of(snapshot, |layout| async move {
             let (mut keys, mut listing) = (Vec::new(), listing.clone());
-            for shard in layout.shards() {
+            for shard in viewers(snapshot, layout, &listing.prefix) {
                 let read = if folders.is_flat() {
                     ViewRead::List((&listing).into())
                 } else {
@@ -153,7 +169,7 @@ impl<S: Shards> Snapshots<S> {
     ) -> Result<u64, Error> {
         let count = ViewRead::Count(RangeRead::from(range).range);
         Ok(self
-            .ask_all(snapshot, &count, expect_reply!(Count))
+            .ask_all(snapshot, &range.prefix, &count, expect_reply!(Count))
             .await?
             .iter()
             .sum())
@@ -162,13 +178,13 @@ impl<S: Shards> Snapshots<S> {
     async fn ask_all<T>(
         &self,
         snapshot: SnapshotId,
+        prefix: &str,
         read: &ViewRead,
         unpack: fn(ViewReply) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         let replies = self.in_layout_of(snapshot, |layout| {
             try_join_all(
-                layout
-                    .shards()
+                viewers(snapshot, layout, prefix)
                     .map(|shard| self.ask(snapshot, shard, read.clone())),
             )
         });
@@ -202,6 +218,9 @@ impl<S: Shards> Snapshots<S> {
             layout.next_split().parent.shard,
             Instant::now() + LOCK_WAIT_MAX,
         );
+        if only_shard(snapshot, layout).is_some_and(|shard| shard != parent) {
+            return Ok(false);
+        }
         let reply = self
             .shards
             .query(parent, &Query::Leftovers, deadline)
@@ -238,4 +257,13 @@ impl<S: Shards> Snapshots<S> {
             _ => Err(Error::ShardUnavailable),
         }
     }
+}
+
+/// The shards that answer a read of `prefix` from `snapshot`.
+fn viewers(
+    snapshot: SnapshotId,
+    layout: Layout,
+    prefix: &str,
+) -> impl Iterator<Item = ShardId> + use<> {
+    layout.one_or_all(only_shard(snapshot, layout).or_else(|| layout.route_prefix(prefix)))
 }

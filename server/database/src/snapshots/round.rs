@@ -10,6 +10,7 @@ use trandb_engine::{
 };
 use trandb_trace::{Instrument as _, Stage};
 
+use super::id;
 use crate::{
     Shards,
     error::Error,
@@ -35,19 +36,36 @@ pub(super) struct Round<'a, S> {
     since: LogTime,
     began: LogTime,
     layout: Layout,
+    /// The only shard with a view, for a snapshot of one partition.
+    pub(super) only: Option<ShardId>,
 }
 
 impl<'a, S: Shards> Round<'a, S> {
     /// Creates a round for a request that has begun at `since`. It waits only for older writers, so each round of the
     /// request has fewer before it (I14).
-    pub(super) fn new(shards: &'a S, context: &'a TransactionContext, since: LogTime) -> Self {
+    pub(super) fn new(
+        shards: &'a S,
+        context: &'a TransactionContext,
+        prefix: &str,
+        since: LogTime,
+    ) -> Self {
+        let (layout, attempt) = (shards.layout(), context.new_attempt_id());
+        let view = layout
+            .slot_of_prefix(prefix)
+            .map_or(attempt, |slot| id::with_slot(attempt, slot));
         Self {
             since,
-            ..Self::of(shards, context, context.new_attempt_id())
+            layout,
+            ..Self::of(shards, context, view, layout.route_prefix(prefix))
         }
     }
 
-    pub(super) fn of(shards: &'a S, context: &'a TransactionContext, view: AttemptId) -> Self {
+    pub(super) fn of(
+        shards: &'a S,
+        context: &'a TransactionContext,
+        view: AttemptId,
+        only: Option<ShardId>,
+    ) -> Self {
         let since = context.now();
         Self {
             shards,
@@ -56,6 +74,7 @@ impl<'a, S: Shards> Round<'a, S> {
             since,
             began: since,
             layout: shards.layout(),
+            only,
         }
     }
 
@@ -71,7 +90,7 @@ impl<'a, S: Shards> Round<'a, S> {
         let standstill = async {
             locks.await?;
             // Only now does every log have the commits that precede the moment.
-            let ends = watch::log_ends(self.shards).await;
+            let ends = watch::log_ends(self.shards, self.only).await;
             ends.map_err(|_| Error::ShardUnavailable)
         };
         let cursor = timeout(lock_timeout, standstill).await;
@@ -165,6 +184,6 @@ impl<'a, S: Shards> Round<'a, S> {
     }
 
     fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<S> {
-        self.layout.shards()
+        self.layout.one_or_all(self.only)
     }
 }

@@ -86,7 +86,7 @@ mod tests {
         let (shards, watches) = OneShard::with_watches();
         let [other, own] = ["other", "own"].map(|prefix| Selection::Prefix(prefix.to_owned()));
         let _feed = watches.begin(&other, None).await.expect("available");
-        let cursor = logs::ends(&*shards).await.expect("available");
+        let cursor = logs::ends(&*shards, None).await.expect("available");
         shards.put("own", 1);
         sleep(Duration::from_secs(1)).await;
         let mut watchers = Vec::new();

@@ -44,6 +44,8 @@ struct Round {
 #[derive(Debug)]
 pub(super) struct CopyTimes {
     prefix: String,
+    /// Whether the watch needs only the shard of its partition.
+    is_of_partition: bool,
     /// The greatest lag of a shard's steady time behind log time, in milliseconds. `None` while the protocol
     /// lacks its query.
     skipped_ms: Option<u64>,
@@ -62,19 +64,31 @@ impl CopyTimes {
     pub(super) async fn begin(
         shards: &impl Shards,
         prefix: &str,
+        is_of_partition: bool,
         read_ahead: ReadAhead,
     ) -> Result<Self, WatchError> {
-        Ok(Self {
+        let mut times = Self {
             prefix: prefix.to_owned(),
-            skipped_ms: skipped_ms(shards).await?,
+            is_of_partition,
+            skipped_ms: None,
             asked_at: Instant::now(),
             // The first round renews all keys, since the copy may have been away.
             renewed_until: LogTime::default(),
             round: None,
             read_ahead,
             renewals: BTreeMap::new(),
-            due_at: Cursor(Vec::new()),
-        })
+            due_at: Cursor::new(Vec::new()),
+        };
+        times.skipped_ms = skipped_ms(shards, times.only_shard(shards)).await?;
+        Ok(times)
+    }
+
+    /// The shard that has the watch's partition now, if the watch needs no other.
+    pub(super) fn only_shard(&self, shards: &impl Shards) -> Option<ShardId> {
+        shards
+            .layout()
+            .route_prefix(&self.prefix)
+            .filter(|_| self.is_of_partition)
     }
 
     /// Converts a log time.
@@ -90,10 +104,11 @@ impl CopyTimes {
     ) -> Result<(), WatchError> {
         if self.asked_at.elapsed() >= INTERVAL && speaks(shards, protocol::TRUE_TTLS) {
             self.asked_at = Instant::now();
-            self.skipped_ms = skipped_ms(shards).await?;
+            let only = self.only_shard(shards);
+            self.skipped_ms = skipped_ms(shards, only).await?;
             self.round.get_or_insert(Round {
                 began: now,
-                shard: ShardId(0),
+                shard: only.unwrap_or(ShardId(0)),
                 after: None,
             });
         }
@@ -129,15 +144,19 @@ impl CopyTimes {
                 self.renewals.insert(key, left);
             }
             round.after = next;
-            round.shard.0 += u16::from(next.is_none());
-            self.round = (round.shard.0 < shards.count().get()).then_some(round);
+            let mut needed = shards.layout().one_or_all(self.only_shard(shards));
+            let shard = next.map_or_else(
+                || needed.find(|shard| *shard > round.shard),
+                |_| Some(round.shard),
+            );
+            self.round = shard.map(|shard| Round { shard, ..round });
             if self.round.is_none() {
                 self.renewed_until = round.began;
             }
             yield_now().await;
         }
         if !self.renewals.is_empty() {
-            self.due_at = logs::ends(shards).await?;
+            self.due_at = logs::ends(shards, self.only_shard(shards)).await?;
         }
         Ok(())
     }
@@ -155,7 +174,10 @@ impl CopyTimes {
     }
 }
 
-async fn skipped_ms(shards: &impl Shards) -> Result<Option<u64>, WatchError> {
+async fn skipped_ms(
+    shards: &impl Shards,
+    only: Option<ShardId>,
+) -> Result<Option<u64>, WatchError> {
     if !speaks(shards, protocol::TRUE_TTLS) {
         return Ok(None);
     }
@@ -165,6 +187,9 @@ async fn skipped_ms(shards: &impl Shards) -> Result<Option<u64>, WatchError> {
             _ => Err(WatchError::Unavailable),
         }
     };
-    let all = in_one_layout(shards, |layout| try_join_all(layout.shards().map(of_one))).await?;
+    let all = in_one_layout(shards, |layout| {
+        try_join_all(layout.one_or_all(only).map(of_one))
+    })
+    .await?;
     Ok(all.into_iter().max())
 }

@@ -16,6 +16,9 @@ use super::selection::selects;
 /// The first byte of a cursor. It also keeps the text from starting with a `-`.
 const CURSOR_FORMAT: u8 = 1;
 
+/// The first byte of a cursor in one log.
+const SHARD_CURSOR_FORMAT: u8 = 2;
+
 /// Appends the `data` line with the changes of `record` under `prefix`. Returns `false` if there are none.
 pub(super) fn write_changes(output: &mut Vec<u8>, record: &MergedRecord, prefix: &[u8]) -> bool {
     let selected = record
@@ -108,10 +111,19 @@ pub(super) fn write_id(output: &mut Vec<u8>, cursor: &Cursor) {
     output.extend_from_slice(b"\n\n");
 }
 
-/// The id of an event. It has the earliest stamp and each stamp's distance from it.
+/// The id of an event. It has the earliest stamp and each stamp's distance from it, or one shard and its stamp.
 pub fn cursor_text(cursor: &Cursor) -> String {
-    let earliest = cursor.0.iter().min().map_or(0, |stamp| stamp.0);
-    let distances: Vec<u64> = cursor.0.iter().map(|stamp| stamp.0 - earliest).collect();
+    if let Some(shard) = cursor.only {
+        let bytes =
+            postcard::to_extend(&(SHARD_CURSOR_FORMAT, shard, cursor.at(shard)), Vec::new());
+        return BASE64.encode(bytes.unwrap_or_default());
+    }
+    let earliest = cursor.stamps.iter().min().map_or(0, |stamp| stamp.0);
+    let distances: Vec<u64> = cursor
+        .stamps
+        .iter()
+        .map(|stamp| stamp.0 - earliest)
+        .collect();
     let bytes = postcard::to_extend(
         &(CURSOR_FORMAT, earliest, distances),
         Vec::with_capacity(128),
@@ -122,6 +134,9 @@ pub fn cursor_text(cursor: &Cursor) -> String {
 /// Parses the id of an event.
 pub fn parse_cursor(id: &[u8]) -> Option<Cursor> {
     let bytes = BASE64.decode(id).ok()?;
+    if let Ok(((SHARD_CURSOR_FORMAT, shard, stamp), [])) = postcard::take_from_bytes(&bytes) {
+        return Some(Cursor::in_shard(shard, stamp));
+    }
     let ((CURSOR_FORMAT, earliest, distances), []) =
         postcard::take_from_bytes::<(u8, u64, Vec<u64>)>(&bytes).ok()?
     else {
@@ -130,5 +145,5 @@ pub fn parse_cursor(id: &[u8]) -> Option<Cursor> {
     let stamps = distances
         .into_iter()
         .map(|distance| earliest.checked_add(distance).map(Stamp));
-    stamps.collect::<Option<_>>().map(Cursor)
+    stamps.collect::<Option<_>>().map(Cursor::new)
 }

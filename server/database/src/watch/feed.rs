@@ -7,17 +7,19 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::select_all;
 use tokio::{
     sync::{Notify, oneshot},
     task::yield_now,
     time::{Instant, sleep, sleep_until, timeout},
 };
 use trandb_common::limits::WATCH_RETENTION;
-use trandb_engine::{ChangeMerger, Command, Cursor};
+use trandb_engine::{ChangeMerger, Command, Cursor, ShardId};
 
-use super::{WatchError, catch_ups::CatchUps, logs, selection::Prefix, topics::Topics};
-use crate::{Shards, shards::shard_ids, task, transactions::TransactionContext};
+use super::{
+    WatchError, catch_ups::CatchUps, logs, partition::AwaitedVotes, selection::Prefix,
+    topics::Topics,
+};
+use crate::{Shards, task, transactions::TransactionContext};
 
 /// Time between two renewals of the change logs' lifetime.
 pub(super) const RENEW_INTERVAL: Duration = Duration::from_mins(1);
@@ -50,13 +52,15 @@ const BURST_COST: Duration = Duration::from_millis(2);
 /// The state that the task shares with the watchers.
 #[derive(Debug)]
 pub(super) struct Feed {
+    /// The shard whose log it follows alone.
+    pub(super) only: Option<ShardId>,
     topics: Mutex<Topics>,
     /// Notified after each round, and on failure.
     progressed: Notify,
     /// Notified when a watcher is ready.
     watcher_ready: Notify,
-    /// The time at which all deliveries so far are paid for.
-    paid_at: Mutex<Instant>,
+    /// The time at which all deliveries so far are paid for. All feeds share it.
+    paid_at: Arc<Mutex<Instant>>,
     pub(super) catch_ups: CatchUps,
 }
 
@@ -68,12 +72,18 @@ pub(super) struct FeedHandle {
 }
 
 impl FeedHandle {
-    pub(super) fn start<S: Shards>(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
+    pub(super) fn start<S: Shards>(
+        shards: Arc<S>,
+        context: Arc<TransactionContext>,
+        only: Option<ShardId>,
+        paid_at: Arc<Mutex<Instant>>,
+    ) -> Self {
         let feed = Arc::new(Feed {
+            only,
             topics: Mutex::default(),
             progressed: Notify::new(),
             watcher_ready: Notify::new(),
-            paid_at: Mutex::new(Instant::now()),
+            paid_at,
             catch_ups: CatchUps::default(),
         });
         let (stop, stopped) = oneshot::channel();
@@ -85,7 +95,7 @@ impl FeedHandle {
             let keep_logs = || async {
                 let now = context.now();
                 let expires = now.after(WATCH_RETENTION + RENEW_INTERVAL);
-                logs::keep_change_logs(&*shards, &Command::LogChanges { expires, now }).await
+                logs::keep_change_logs(&*shards, only, &Command::LogChanges { expires, now }).await
             };
             let follow = async {
                 keep_logs().await?;
@@ -193,16 +203,25 @@ impl Feed {
     }
 
     async fn follow(&self, shards: &impl Shards) -> Result<Infallible, WatchError> {
-        let mut merger = logs::start_merger(shards).await?;
+        let mut merger = logs::start_merger(shards, self.only).await?;
         self.topics().advance_to(merger.cursor());
         let mut succeeded_at = Instant::now();
+        let mut votes = AwaitedVotes::default();
         loop {
             // Subscribed before the round, so that no change is missed.
-            let changed = select_all(
-                shard_ids(shards.count()).map(|shard| Box::pin(shards.changes_logged(shard))),
-            );
+            let changed = logs::changes_logged(shards, self.only);
             let prefixes = self.topics().begin_round(&mut merger);
-            match logs::read_round(shards, &mut merger, prefixes.as_ref()).await {
+            let round = match self.only {
+                None => logs::read_round(shards, &mut merger, prefixes.as_ref()).await,
+                Some(shard) => {
+                    let round = votes
+                        .read_round(shards, shard, &mut merger, prefixes.as_ref())
+                        .await;
+                    self.topics().follow_splits(shards.count());
+                    round
+                }
+            };
+            match round {
                 Ok(()) => succeeded_at = Instant::now(),
                 Err(WatchError::Unavailable) if succeeded_at.elapsed() < OUTAGE_MAX => {
                     sleep(RETRY_DELAY).await;

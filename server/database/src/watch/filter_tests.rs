@@ -67,14 +67,14 @@ async fn check_steps(steps: &[Step]) {
     let (shards, watches) = OneShard::with_watches();
     let nothing = Selection::Prefix("nothing".to_owned());
     let _first = watches.begin(&nothing, None).await.expect("begun");
-    let mut cursors = vec![log_ends(&*shards).await.expect("a log")];
+    let mut cursors = vec![log_ends(&*shards, None).await.expect("a log")];
     let (mut written, mut watchers) = (Vec::new(), Vec::new());
     for step in steps {
         match *step {
             Step::Put(topic) => {
                 written.push(format!("{topic}{}", written.len()));
                 shards.put(written.last().expect("pushed"), 1);
-                cursors.push(log_ends(&*shards).await.expect("a log"));
+                cursors.push(log_ends(&*shards, None).await.expect("a log"));
             }
             Step::Watch(topic, back) => {
                 let selection = Selection::Prefix(topic.to_owned());
@@ -102,7 +102,7 @@ async fn new_topic_gets_the_changes_that_the_filter_had_skipped() {
     // A watcher makes the shard keep its log.
     let _watcher = watches.begin(&topics[0], None).await.expect("begun");
     let topics = topics.map(|topic| topic.to_bytes());
-    let mut merger = ChangeMerger::new(log_ends(&*shards).await.expect("a log"));
+    let mut merger = ChangeMerger::new(log_ends(&*shards, None).await.expect("a log"));
     let mut filter = Filter::Off { rounds_left: 0 };
     shards.put("new/1", 1);
     shards.put("other", 1);

@@ -5,17 +5,18 @@
 
 use std::{iter, mem, sync::Arc, time::Duration};
 
-use futures_util::future::select_all;
 use tokio::{
     sync::OwnedSemaphorePermit,
     task::yield_now,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use trandb_common::{
     limits::{FULL_WATCH_HEARTBEAT, WATCH_RETENTION},
     wire::full_watch::{FullChange, FullChangeOp, FullEvent, FullTransaction},
 };
-use trandb_engine::{ChangeMerger, Command, Cursor, KeyChange, LogTime, MergedRecord};
+use trandb_engine::{
+    ChangeMerger, Command, Cursor, KeyChange, LogTime, MergedRecord, ShardId, Stamp,
+};
 
 use super::{
     WatchError,
@@ -23,10 +24,11 @@ use super::{
     event,
     feed::RENEW_INTERVAL,
     logs,
+    partition::{self, RoundEnd, VOTE_POLL_INTERVAL},
     read_ahead::ReadAhead,
     selection::{Prefix, Selection, selects},
 };
-use crate::{Shards, shards::shard_ids, transactions::TransactionContext};
+use crate::{Shards, shards::in_one_layout, transactions::TransactionContext};
 
 /// The size of an event with several transactions. A mirror commits several events at once.
 const EVENT_CHANGES_MAX: usize = 256;
@@ -70,17 +72,15 @@ impl<S: Shards> FullWatcher<S> {
         permit: OwnedSemaphorePermit,
         read_ahead: ReadAhead,
     ) -> Result<Self, WatchError> {
-        let full_since = keep_full_logs(&*shards, &context).await?;
+        let prefix = selection.text();
         let merger = match cursor {
-            None => logs::start_merger(&*shards).await?,
-            Some(cursor) if !cursor.covers(&full_since) => return Err(WatchError::CursorExpired),
-            Some(cursor) => {
-                logs::check_cursor(&*shards, &cursor).await?;
-                ChangeMerger::new(cursor)
-            }
+            None => start_merger(&*shards, &context, prefix).await?,
+            Some(cursor) => resume_merger(&*shards, &context, prefix, cursor).await?,
         };
+        let is_of_partition = merger.cursor().only.is_some();
         Ok(Self {
-            times: CopyTimes::begin(&*shards, selection.text(), read_ahead.another()).await?,
+            times: CopyTimes::begin(&*shards, prefix, is_of_partition, read_ahead.another())
+                .await?,
             read_ahead,
             offset: wall_clock_offset(&context, wall_clock),
             shards,
@@ -134,7 +134,12 @@ impl<S: Shards> FullWatcher<S> {
         if self.renewed_at.elapsed() >= RENEW_INTERVAL {
             self.renewed_at = Instant::now();
             // The lifetime outlasts several failed renewals.
-            let _ = keep_full_logs(&*self.shards, &self.context).await;
+            let _ = keep_full_logs(
+                &*self.shards,
+                &self.context,
+                self.times.only_shard(&*self.shards),
+            )
+            .await;
         }
         loop {
             // All times of an event have one offset, also if the wall clock is set meanwhile.
@@ -201,11 +206,15 @@ impl<S: Shards> FullWatcher<S> {
         }
         let shards = &*self.shards;
         // Subscribed before the round, so that no change is missed.
-        let changed = shard_ids(shards.count()).map(|shard| Box::pin(shards.changes_logged(shard)));
-        let changed = select_all(changed);
+        let changed = logs::changes_logged(shards, self.cursor.only);
         let began = self.context.now();
-        logs::read_round(shards, &mut self.merger, None).await?;
-        if self.merger.has_caught_up() {
+        let end = partition::read_round(shards, &mut self.merger, &self.prefix).await?;
+        if self.cursor.only != self.merger.cursor().only {
+            // The partition has moved, and the round has read the log of its new shard.
+            self.cursor.join(self.merger.cursor());
+        } else if end == RoundEnd::AtVote {
+            let _ = timeout(VOTE_POLL_INTERVAL, changed).await;
+        } else if self.merger.has_caught_up() {
             self.complete_until = self.complete_until.max(began);
             // The last round before a heartbeat gives it a recent time.
             let last_round = due - 2 * BATCH_DELAY;
@@ -251,14 +260,58 @@ fn wall_clock_offset(context: &TransactionContext, wall_clock: fn() -> u64) -> i
     samples.into_iter().min().map_or(0, |(_, offset)| offset)
 }
 
+/// Returns a merger of the full changes of `prefix` from now on.
+async fn start_merger(
+    shards: &impl Shards,
+    context: &TransactionContext,
+    prefix: &str,
+) -> Result<ChangeMerger, WatchError> {
+    in_one_layout(shards, |layout| async move {
+        let only = layout.route_prefix(prefix);
+        keep_full_logs(shards, context, only).await?;
+        let merger = logs::start_merger(shards, only).await?;
+        partition::await_skipped_votes(shards, only, prefix).await?;
+        Ok(merger)
+    })
+    .await
+}
+
+/// Returns a merger of the full changes of `prefix` after `cursor`.
+async fn resume_merger(
+    shards: &impl Shards,
+    context: &TransactionContext,
+    prefix: &str,
+    cursor: Cursor,
+) -> Result<ChangeMerger, WatchError> {
+    partition::check_shard(shards, &cursor, prefix).await?;
+    let full_since = keep_full_logs(shards, context, cursor.only).await?;
+    if !cursor.covers(&full_since) {
+        return Err(WatchError::CursorExpired);
+    }
+    // The children that have had the partition since must have been full from their beginning.
+    for shard in shards.layout().lineage_of(prefix) {
+        if cursor.only.is_some_and(|own| own < shard)
+            && keep_full_logs(shards, context, Some(shard))
+                .await?
+                .at(shard)
+                != Stamp::default()
+        {
+            return Err(WatchError::CursorExpired);
+        }
+    }
+    logs::check_cursor(shards, &cursor).await?;
+    Ok(ChangeMerger::new(cursor))
+}
+
 /// Makes the change logs full, and returns the position from which they are.
 async fn keep_full_logs(
     shards: &impl Shards,
     context: &TransactionContext,
+    only: Option<ShardId>,
 ) -> Result<Cursor, WatchError> {
     let now = context.now();
     let expires = now.after(WATCH_RETENTION + RENEW_INTERVAL);
-    logs::keep_change_logs(shards, &Command::LogFullChanges { expires, now }).await
+    logs::keep_change_logs(shards, only, &Command::LogFullChanges { expires, now }).await
 }
 
 /// Returns the changes of `record` under `prefix`, and the bytes of their keys and values.

@@ -1,8 +1,11 @@
-//! Requests to the change logs of all shards.
+//! Requests to the change logs of all shards, or to the `only` one that a watch of a partition reads.
 
 use std::collections::BTreeMap;
 
-use futures_util::future::try_join_all;
+use futures_util::{
+    FutureExt as _,
+    future::{select_all, try_join_all},
+};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
     AttemptId, ChangeMerger, ChangePage, ChangeRecord, Command, Cursor, Layout, LinkedRecords,
@@ -16,9 +19,10 @@ use crate::{
     sync::Instant,
 };
 
-/// Sends all shards a `command` that keeps their change logs, and returns the ends of the logs.
+/// Sends the shards a `command` that keeps their change logs, and returns the ends of the logs.
 pub(crate) async fn keep_change_logs(
     shards: &impl Shards,
+    only: Option<ShardId>,
     command: &Command,
 ) -> Result<Cursor, WatchError> {
     let keep = |shard| async move {
@@ -30,29 +34,52 @@ pub(crate) async fn keep_change_logs(
             _ => Err(WatchError::Unavailable),
         }
     };
-    in_one_layout(shards, |layout| try_join_all(layout.shards().map(keep)))
-        .await
-        .map(Cursor)
+    in_one_layout(shards, |layout| {
+        try_join_all(layout.one_or_all(only).map(keep))
+    })
+    .await
+    .map(|stamps| Cursor { stamps, only })
 }
 
 /// Returns the ends of the logs. They are not of one moment, and may split a transaction.
-pub(crate) async fn ends(shards: &impl Shards) -> Result<Cursor, WatchError> {
-    let ends = |layout: Layout| try_join_all(layout.shards().map(|shard| log_end(shards, shard)));
-    in_one_layout(shards, ends).await.map(Cursor)
+pub(crate) async fn ends(
+    shards: &impl Shards,
+    only: Option<ShardId>,
+) -> Result<Cursor, WatchError> {
+    let ends =
+        |layout: Layout| try_join_all(layout.one_or_all(only).map(|shard| log_end(shards, shard)));
+    in_one_layout(shards, ends)
+        .await
+        .map(|stamps| Cursor { stamps, only })
 }
 
 /// Returns a merger whose cursor splits no transaction.
 ///
 /// The first ends may include a finalize without its commit. The second ends include that commit.
-pub(super) async fn start_merger(shards: &impl Shards) -> Result<ChangeMerger, WatchError> {
-    let mut merger = ChangeMerger::new(ends(shards).await?);
-    let second_ends = ends(shards).await?;
+pub(super) async fn start_merger(
+    shards: &impl Shards,
+    only: Option<ShardId>,
+) -> Result<ChangeMerger, WatchError> {
+    let mut merger = ChangeMerger::new(ends(shards, only).await?);
+    if only.is_some() {
+        return Ok(merger);
+    }
+    let second_ends = ends(shards, only).await?;
     while !merger.cursor().covers(&second_ends) {
         if merger.release().is_none() {
             read_round(shards, &mut merger, None).await?;
         }
     }
     Ok(merger)
+}
+
+/// Completes when one of the logs may have grown since the call.
+pub(super) fn changes_logged(
+    shards: &impl Shards,
+    only: Option<ShardId>,
+) -> impl Future<Output = ()> + Send {
+    let logs = shards.layout().one_or_all(only);
+    select_all(logs.map(|shard| Box::pin(shards.changes_logged(shard)))).map(drop)
 }
 
 /// Checks that all logs have the records after `cursor`.
@@ -67,12 +94,14 @@ pub(super) async fn check_cursor(shards: &impl Shards, cursor: &Cursor) -> Resul
             },
         )
     };
-    in_one_layout(shards, |layout| try_join_all(layout.shards().map(check))).await?;
+    in_one_layout(shards, |layout| {
+        try_join_all(layout.one_or_all(cursor.only).map(check))
+    })
+    .await?;
     // Only the replies have told this process of all the splits before the cursor.
     let layout = shards.layout();
     let counts = usize::from(layout.founding().get())..=usize::from(layout.count().get());
-    counts
-        .contains(&cursor.0.len())
+    (cursor.only.is_some() || counts.contains(&cursor.stamps.len()))
         .then_some(())
         .ok_or(WatchError::CursorExpired)
 }

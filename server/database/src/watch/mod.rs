@@ -10,11 +10,15 @@
 //!
 //! A writer appends to its shard's log and nothing else, however many watchers there are. A watcher behind its
 //! topic reads the logs by itself. It has lost its place once they have dropped its cursor.
+//!
+//! The watch of a `partition` has a feed of its shard's log alone (`feeds`). A watch that resumes takes the feed of its
+//! cursor.
 
 mod catch_ups;
 mod copy_times;
 mod event;
 mod feed;
+mod feeds;
 mod filter;
 #[cfg(test)]
 mod filter_tests;
@@ -24,19 +28,17 @@ mod logs;
 mod one_shard;
 #[cfg(test)]
 mod pacing_tests;
+mod partition;
 mod read_ahead;
 mod selection;
 mod topics;
 mod watcher;
 
-use std::{
-    sync::{Arc, Mutex, PoisonError, Weak},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::Semaphore, time::timeout};
 use trandb_common::limits::FULL_WATCHES_MAX;
-use trandb_engine::{Cursor, CursorExpired, ListQuery};
+use trandb_engine::{Cursor, CursorExpired, ListQuery, ShardId};
 
 pub(crate) use self::{
     event::present_keys_event,
@@ -48,12 +50,12 @@ pub use self::{
     selection::Selection,
     watcher::Watcher,
 };
-use self::{feed::FeedHandle, read_ahead::ReadAhead};
+use self::{feeds::Feeds, read_ahead::ReadAhead};
 use crate::{
     Shards,
     commit_barrier::await_commits,
     protocol,
-    shards::{ShardError, speaks},
+    shards::{ShardError, in_one_layout, speaks},
     transactions::TransactionContext,
 };
 
@@ -86,8 +88,7 @@ impl From<CursorExpired> for WatchError {
 pub struct Watches<S> {
     shards: Arc<S>,
     context: Arc<TransactionContext>,
-    /// The feed runs while watchers hold it.
-    feed: Mutex<Weak<FeedHandle>>,
+    feeds: Arc<Feeds<S>>,
     full_permits: Arc<Semaphore>,
     read_ahead: ReadAhead,
 }
@@ -95,9 +96,9 @@ pub struct Watches<S> {
 impl<S: Shards> Watches<S> {
     pub(crate) fn new(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
         Self {
+            feeds: Arc::new(Feeds::new(Arc::clone(&shards), Arc::clone(&context))),
             shards,
             context,
-            feed: Mutex::default(),
             full_permits: Arc::new(Semaphore::new(FULL_WATCHES_MAX)),
             read_ahead: ReadAhead::new(),
         }
@@ -114,10 +115,11 @@ impl<S: Shards> Watches<S> {
         let begun = async {
             match cursor {
                 Some(cursor) => self.resume(selection, cursor).await,
-                None => self
-                    .begin_now(selection)
-                    .await
-                    .map_err(|_| WatchError::Unavailable),
+                None => in_one_layout(&*self.shards, |layout| {
+                    self.begin_now(selection, layout.route_prefix(selection.text()))
+                })
+                .await
+                .map_err(|_| WatchError::Unavailable),
             }
         };
         timeout(BEGIN_TIMEOUT, begun)
@@ -127,16 +129,9 @@ impl<S: Shards> Watches<S> {
 
     /// Makes the feed keep the events of `selection` from now on, while the returned watcher or another one exists.
     pub(crate) async fn open_topic(&self, selection: &Selection) -> Result<Watcher<S>, WatchError> {
-        let feed = self.running_feed();
-        timeout(BEGIN_TIMEOUT, feed.reach(None))
-            .await
-            .unwrap_or(Err(WatchError::Unavailable))?;
-        Ok(Watcher::new(
-            Arc::clone(&self.shards),
-            feed,
-            selection,
-            None,
-        ))
+        let only = self.shards.layout().route_prefix(selection.text());
+        let feed = self.feeds.started(only).await?;
+        Ok(Watcher::new(Arc::clone(&self.feeds), feed, selection, None))
     }
 
     /// Whether the cluster has full watches yet.
@@ -175,25 +170,29 @@ impl<S: Shards> Watches<S> {
         selection: &Selection,
         cursor: Cursor,
     ) -> Result<Watcher<S>, WatchError> {
+        partition::check_shard(&*self.shards, &cursor, selection.text()).await?;
         logs::check_cursor(&*self.shards, &cursor).await?;
-        let feed = self.running_feed();
-        feed.reach(None).await?;
+        let feed = self.feeds.started(cursor.only).await?;
         Ok(Watcher::new(
-            Arc::clone(&self.shards),
+            Arc::clone(&self.feeds),
             feed,
             selection,
             Some(cursor),
         ))
     }
 
-    async fn begin_now(&self, selection: &Selection) -> Result<Watcher<S>, WatchError> {
-        let feed = self.running_feed();
-        feed.reach(None).await?;
+    async fn begin_now(
+        &self,
+        selection: &Selection,
+        only: Option<ShardId>,
+    ) -> Result<Watcher<S>, WatchError> {
+        let feed = self.feeds.started(only).await?;
         // The topic comes first: the feed orders only the changes that its filter lets pass.
-        let mut watcher =
-            Watcher::new(Arc::clone(&self.shards), Arc::clone(&feed), selection, None);
-        feed.reach(Some(&logs::ends(&*self.shards).await?)).await?;
+        let mut watcher = Watcher::new(Arc::clone(&self.feeds), Arc::clone(&feed), selection, None);
+        feed.reach(Some(&logs::ends(&*self.shards, only).await?))
+            .await?;
         watcher.skip_to_present();
+        partition::await_skipped_votes(&*self.shards, only, selection.text()).await?;
         if !speaks(&*self.shards, protocol::CURRENT_RANGES) {
             // A listing at a node of an older release would miss the unfinalized commits before the cursor.
             let range = ListQuery::new(selection.text(), 0);
@@ -204,32 +203,11 @@ impl<S: Shards> Watches<S> {
 
     /// The number of watchers, including those that are beginning.
     pub fn count(&self) -> usize {
-        self.feed().strong_count() + FULL_WATCHES_MAX - self.full_permits.available_permits()
+        self.feeds.watchers() + FULL_WATCHES_MAX - self.full_permits.available_permits()
     }
 
     /// Ends all watches. Their clients resume elsewhere.
     pub fn close(&self) {
-        if let Some(feed) = self.feed().upgrade() {
-            feed.fail(WatchError::Unavailable);
-        }
-    }
-
-    fn running_feed(&self) -> Arc<FeedHandle> {
-        let mut current = self.feed();
-        current
-            .upgrade()
-            .filter(|feed| feed.topics().failure().is_none())
-            .unwrap_or_else(|| {
-                let feed = Arc::new(FeedHandle::start(
-                    Arc::clone(&self.shards),
-                    Arc::clone(&self.context),
-                ));
-                *current = Arc::downgrade(&feed);
-                feed
-            })
-    }
-
-    fn feed(&self) -> std::sync::MutexGuard<'_, Weak<FeedHandle>> {
-        self.feed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.feeds.close();
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The figures are written out here, so that a changed constant of the feed fails the test.
 
+use std::sync::Mutex;
+
 use proptest::{collection::vec, prelude::*, sample::select};
 use tokio::{
     runtime,

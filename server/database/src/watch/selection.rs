@@ -40,6 +40,11 @@ pub(super) fn shared_bytes(prefix: &[u8]) -> &[u8] {
     prefix.strip_suffix(&[KEY_END]).unwrap_or(prefix)
 }
 
+/// The same as text.
+pub(super) fn shared_text(prefix: &[u8]) -> &str {
+    str::from_utf8(shared_bytes(prefix)).unwrap_or_default()
+}
+
 /// Returns whether `prefix` selects `key`.
 pub(super) fn selects(prefix: &[u8], key: &[u8]) -> bool {
     match prefix.split_last() {

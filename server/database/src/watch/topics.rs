@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    num::NonZeroU16,
     sync::Arc,
 };
 
@@ -18,6 +19,9 @@ use super::{
 
 /// Memory for the events of all topics, in bytes.
 const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The least part of that memory that the feed of one shard has, in bytes.
+const SHARD_EVENT_BYTES_MIN: usize = 64 * 1024;
 
 /// Memory of an event beside its text and its cursor, in bytes.
 const EVENT_OVERHEAD_BYTES: usize = 160;
@@ -48,7 +52,7 @@ struct Event {
 
 impl Event {
     fn bytes(&self) -> usize {
-        EVENT_OVERHEAD_BYTES + self.text.len() + size_of_val(&self.cursor.0[..])
+        EVENT_OVERHEAD_BYTES + self.text.len() + size_of_val(&self.cursor.stamps[..])
     }
 }
 
@@ -91,6 +95,8 @@ pub(super) struct Topics {
     /// All events, the oldest first.
     events: VecDeque<(Prefix, Arc<Event>)>,
     bytes: usize,
+    /// For the feed of one shard: the number of shards, whose feeds share the memory for events.
+    shards: Option<NonZeroU16>,
     /// A buffer for a key and [`KEY_END`].
     marked_key: Vec<u8>,
 }
@@ -153,6 +159,20 @@ impl Topics {
         }
     }
 
+    /// Tells the feed of one shard the number of shards. After a split each watcher checks whether its partition has moved.
+    pub(super) fn follow_splits(&mut self, shards: NonZeroU16) {
+        if self.shards.replace(shards) != Some(shards) {
+            for (prefix, topic) in &mut self.by_prefix {
+                topic.wake(prefix, &mut self.turns);
+            }
+        }
+    }
+
+    fn bytes_max(&self) -> usize {
+        let feeds = self.shards.map_or(1, |shards| usize::from(shards.get()));
+        SHARD_EVENT_BYTES_MIN.max(EVENT_BYTES_MAX / feeds)
+    }
+
     /// See [`Filter::begin_round`].
     pub(super) fn begin_round(&mut self, merger: &mut ChangeMerger) -> Option<Prefixes> {
         self.filter.begin_round(merger, self.by_prefix.keys())
@@ -170,10 +190,22 @@ impl Topics {
             if self.may_be_watched(&record) {
                 bytes += self.add_record(shard, &record, merger.cursor());
             }
+            if merger.cursor().only.is_some() {
+                self.pass_vote(&record, merger.cursor());
+            }
             published += 1;
         }
         self.advance_to(merger.cursor());
         (published, bytes >= PUBLISHED_BYTES_MAX)
+    }
+
+    /// Leaves an undecided vote in the log of one shard to the watchers of its keys.
+    fn pass_vote(&mut self, record: &MergedRecord, cursor: &Cursor) {
+        let mut changes: Vec<_> = record.voted_changes().iter().collect();
+        changes.sort_by_key(|change| change.key());
+        for prefix in self.topics_of(&changes).into_keys() {
+            self.leave_to_logs(&prefix, cursor);
+        }
     }
 
     /// Returns `false` only if no topic has a key of `record`.
@@ -246,9 +278,8 @@ impl Topics {
 
     fn add_event(&mut self, prefix: Prefix, event: Arc<Event>) {
         self.bytes += event.bytes();
-        while let Some((prefix, oldest)) =
-            self.events.pop_front_if(|_| self.bytes > EVENT_BYTES_MAX)
-        {
+        let bytes_max = self.bytes_max();
+        while let Some((prefix, oldest)) = self.events.pop_front_if(|_| self.bytes > bytes_max) {
             self.bytes -= oldest.bytes();
             if let Some(topic) = self.by_prefix.get_mut(&prefix)
                 && topic
@@ -357,7 +388,7 @@ mod tests {
     use super::*;
 
     fn at(stamp: u64) -> Cursor {
-        Cursor(vec![Stamp(stamp)])
+        Cursor::new(vec![Stamp(stamp)])
     }
 
     /// Returns a feed with one topic.
@@ -405,25 +436,25 @@ mod tests {
             seen in prop::array::uniform3(0..5_u64),
         ) {
             let prefix: Prefix = b"k".as_slice().into();
-            let (mut topics, mut feed) = (Topics::default(), Cursor(vec![Stamp(0); 3]));
+            let (mut topics, mut feed) = (Topics::default(), Cursor::new(vec![Stamp(0); 3]));
             topics.advance_to(&feed);
             topics.subscribe(&prefix);
             let mut lacking = Vec::new();
             for (shard, is_watched) in records {
                 let index = usize::from(shard);
-                feed.0[index].0 += 1;
+                feed.stamps[index].0 += 1;
                 if !is_watched {
                     continue;
                 }
-                let data = format!("data: {shard}.{}", feed.0[index].0);
+                let data = format!("data: {shard}.{}", feed.stamps[index].0);
                 let mut text = format!("{data}\n").into_bytes();
                 let data_bytes = text.len();
                 event::write_id(&mut text, &feed);
                 let (shard, cursor, text) = (ShardId(shard), feed.clone(), text.into());
                 topics.add_event(Arc::clone(&prefix), Arc::new(Event { shard, cursor, text, data_bytes }));
-                lacking.extend((feed.0[index].0 > seen[index]).then_some(data));
+                lacking.extend((feed.stamps[index].0 > seen[index]).then_some(data));
             }
-            let mut cursor = Cursor(seen.map(Stamp).to_vec());
+            let mut cursor = Cursor::new(seen.map(Stamp).to_vec());
             let output = String::from_utf8(topics.read(&prefix, &mut cursor).unwrap()).unwrap();
             let delivered: Vec<_> = output.lines().filter(|line| line.starts_with("data")).collect();
             prop_assert_eq!(delivered, lacking);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::{
     sync::oneshot,
     task::yield_now,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use trandb_common::limits::WATCH_HEARTBEAT;
 use trandb_engine::{ChangeMerger, Cursor};
@@ -15,7 +15,8 @@ use super::{
     catch_ups::Ticket,
     event,
     feed::{FeedHandle, RECORDS_PER_YIELD},
-    logs,
+    feeds::Feeds,
+    partition::{self, RoundEnd, VOTE_POLL_INTERVAL},
     selection::{Prefix, Selection},
 };
 use crate::Shards;
@@ -30,7 +31,7 @@ const RECORD_COST_BYTES: usize = 200;
 /// The events of one selection after a cursor.
 #[derive(Debug)]
 pub struct Watcher<S> {
-    shards: Arc<S>,
+    feeds: Arc<Feeds<S>>,
     feed: Arc<FeedHandle>,
     prefix: Prefix,
     cursor: Cursor,
@@ -42,7 +43,7 @@ pub struct Watcher<S> {
 
 impl<S: Shards> Watcher<S> {
     pub(super) fn new(
-        shards: Arc<S>,
+        feeds: Arc<Feeds<S>>,
         feed: Arc<FeedHandle>,
         selection: &Selection,
         cursor: Option<Cursor>,
@@ -50,7 +51,7 @@ impl<S: Shards> Watcher<S> {
         let prefix = selection.to_bytes();
         let present = feed.topics().subscribe(&prefix);
         Self {
-            shards,
+            feeds,
             feed,
             prefix,
             cursor: cursor.unwrap_or(present),
@@ -101,10 +102,21 @@ impl<S: Shards> Watcher<S> {
     /// Returns no events if there are none until `due`. Cancel safe: the cursor moves only past events that are returned.
     async fn next_events(&mut self, due: Instant) -> Result<Vec<u8>, WatchError> {
         while Instant::now() < due {
+            if self.feed.only != self.cursor.only {
+                Box::pin(self.change_feed()).await?;
+            }
             let turn = self
                 .turn
                 .get_or_insert_with(|| self.feed.enqueue(&self.prefix, &self.cursor));
-            if timeout_at(due, turn).await.is_err() {
+            // Checked after the watcher is queued, so that the feed wakes it for any later split.
+            let has_moved =
+                partition::next_shard(self.feeds.shards.layout(), &self.cursor, &self.prefix)
+                    .is_some();
+            if has_moved {
+                self.feed
+                    .topics()
+                    .skip_unwatched(&self.prefix, &mut self.cursor);
+            } else if timeout_at(due, turn).await.is_err() {
                 break;
             }
             self.turn = None;
@@ -112,7 +124,7 @@ impl<S: Shards> Watcher<S> {
                 return Err(error);
             }
             let shared = self.feed.topics().read(&self.prefix, &mut self.cursor);
-            let events = match shared {
+            let events = match shared.filter(|events| !(has_moved && events.is_empty())) {
                 Some(events) => events,
                 // Boxed, so that idle watchers stay small.
                 None => Box::pin(self.catch_up(due)).await?,
@@ -125,11 +137,20 @@ impl<S: Shards> Watcher<S> {
         Ok(Vec::new())
     }
 
+    /// Subscribes at the feed of the child in whose log the cursor has arrived.
+    async fn change_feed(&mut self) -> Result<(), WatchError> {
+        let feed = self.feeds.started(self.cursor.only).await?;
+        feed.topics().subscribe(&self.prefix);
+        self.feed.topics().unsubscribe(&self.prefix);
+        (self.feed, self.turn, self.ticket) = (feed, None, None);
+        Ok(())
+    }
+
     /// Reads the next events from the logs, if its turn comes before `due`. A read that has begun delays the heartbeat.
     async fn catch_up(&mut self, due: Instant) -> Result<Vec<u8>, WatchError> {
         let queue = &self.feed.catch_ups;
         let ticket = *self.ticket.get_or_insert_with(|| queue.draw_ticket());
-        let Ok(_turn) = timeout_at(due, queue.await_turn(ticket)).await else {
+        let Ok(turn) = timeout_at(due, queue.await_turn(ticket)).await else {
             return Ok(Vec::new());
         };
         self.ticket = None;
@@ -137,7 +158,8 @@ impl<S: Shards> Watcher<S> {
         self.feed.await_pace().await;
         let mut merger = ChangeMerger::new(self.cursor.clone());
         let (mut output, mut rounds, mut records) = (Vec::new(), 0, 0);
-        while output.len() < CATCH_UP_BYTES {
+        let mut end = RoundEnd::Open;
+        while output.len() < CATCH_UP_BYTES && end == RoundEnd::Open {
             if let Some((_, record)) = merger.release() {
                 if event::write_changes(&mut output, &record, &self.prefix) {
                     event::write_id(&mut output, merger.cursor());
@@ -149,12 +171,16 @@ impl<S: Shards> Watcher<S> {
             } else if rounds == CATCH_UP_ROUNDS || (rounds > 0 && merger.has_caught_up()) {
                 break;
             } else {
-                logs::read_round(&*self.shards, &mut merger, None).await?;
+                end = partition::read_round(&*self.feeds.shards, &mut merger, &self.prefix).await?;
                 rounds += 1;
             }
         }
         self.feed.charge_bytes(records * RECORD_COST_BYTES);
         self.cursor.join(merger.cursor());
+        drop(turn);
+        if end == RoundEnd::AtVote && output.is_empty() {
+            sleep(VOTE_POLL_INTERVAL).await;
+        }
         Ok(output)
     }
 }

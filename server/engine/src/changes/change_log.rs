@@ -11,7 +11,7 @@
 //! write therefore lies in the log itself, and has no allocation beside its value.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -134,8 +134,22 @@ impl ChangeRecord {
         }
     }
 
+    /// The record's position in its log.
+    pub fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// The changes that a vote announces; none for any other record.
+    pub fn voted_changes(&self) -> &[KeyChange] {
+        match self.kind() {
+            RecordKind::Voted(_) => self.changes(),
+            _ => &[],
+        }
+    }
+
+    /// The changes in this shard that the record makes or announces.
     #[inline]
-    pub(crate) fn changes(&self) -> &[KeyChange] {
+    pub fn changes(&self) -> &[KeyChange] {
         match &self.body {
             Body::Single(change) => std::slice::from_ref(change),
             Body::Shared(shared) => &shared.1,
@@ -251,6 +265,8 @@ pub(crate) struct ChangeLog {
     pub(crate) full_since: Option<Stamp>,
     records: VecDeque<ChangeRecord>,
     by_attempt: BTreeMap<AttemptId, ChangeRecord>,
+    /// The attempts whose finalize is in the log. An abort leaves no record.
+    finalized: BTreeSet<AttemptId>,
     bytes: u64,
 }
 
@@ -263,6 +279,7 @@ impl ChangeLog {
             full_since: None,
             records: VecDeque::new(),
             by_attempt: BTreeMap::new(),
+            finalized: BTreeSet::new(),
             bytes: 0,
         }
     }
@@ -295,6 +312,9 @@ impl ChangeLog {
         self.bytes += record.bytes();
         if let Some(attempt) = record.link_target() {
             self.by_attempt.insert(attempt, record.clone());
+        }
+        if let RecordKind::Finalized(attempt, _) = record.kind() {
+            self.finalized.insert(*attempt);
         }
         self.records.push_back(record);
     }
@@ -338,6 +358,9 @@ impl ChangeLog {
             if let Some(attempt) = oldest.link_target() {
                 self.by_attempt.remove(&attempt);
             }
+            if let RecordKind::Finalized(attempt, _) = oldest.kind() {
+                self.finalized.remove(attempt);
+            }
             self.records.pop_front();
         }
     }
@@ -362,6 +385,23 @@ impl ChangeLog {
             .records
             .binary_search_by_key(&stamp, |record| record.stamp);
         found.ok()
+    }
+
+    /// Returns `record` for a reader of [this log alone](crate::Query::OwnChanges).
+    pub(crate) fn unlink(
+        &self,
+        record: &ChangeRecord,
+        is_undecided: impl FnOnce(AttemptId) -> bool,
+    ) -> ChangeRecord {
+        let changes = match *record.kind() {
+            RecordKind::Local | RecordKind::Deadlines(_) => return record.clone(),
+            RecordKind::Voted(attempt) if is_undecided(attempt) => return record.clone(),
+            RecordKind::Voted(attempt) if !self.finalized.contains(&attempt) => &[],
+            RecordKind::Voted(_) | RecordKind::Committed(..) | RecordKind::Finalized(..) => {
+                record.changes()
+            }
+        };
+        ChangeRecord::new(record.stamp, RecordKind::Local, changes.to_vec())
     }
 
     /// The vote or the commit of `attempt`.

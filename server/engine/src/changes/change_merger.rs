@@ -12,6 +12,8 @@
 //! The driver reads all logs in *rounds*. A record is released in the round after the one that revealed it:
 //! every write that ended before the record's began is then known too. So the order also agrees with real time
 //! if the stamps do.
+//!
+//! The watch of a partition reads [one log alone](Query::OwnChanges). Its merge has no other log.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,44 +26,75 @@ use crate::{
 ///
 /// A cursor from before a split lacks the child. It lies at the beginning of that log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cursor(pub Vec<Stamp>);
+pub struct Cursor {
+    /// The position in each log.
+    pub stamps: Vec<Stamp>,
+    /// The shard of the only stamp, if the stream is [one log alone](Query::OwnChanges). A split may continue that stream
+    /// in a child, so a position in a higher shard is a later one.
+    pub only: Option<ShardId>,
+}
 
 impl Cursor {
+    /// Creates a position in the logs of all shards.
+    pub fn new(stamps: Vec<Stamp>) -> Self {
+        Self { stamps, only: None }
+    }
+
+    /// Creates a position in the log of `shard` alone.
+    pub fn in_shard(shard: ShardId, stamp: Stamp) -> Self {
+        Self {
+            stamps: vec![stamp],
+            only: Some(shard),
+        }
+    }
+
     /// The position in the log of `shard`.
     pub fn at(&self, shard: ShardId) -> Stamp {
-        self.0
-            .get(usize::from(shard.0))
+        self.stamps
+            .get(self.index_of(shard))
             .copied()
             .unwrap_or_default()
     }
 
     /// Sets the position in the log of `shard`.
     pub fn set(&mut self, shard: ShardId, stamp: Stamp) {
-        self.extend(usize::from(shard.0) + 1);
-        self.0[usize::from(shard.0)] = stamp;
+        let index = self.index_of(shard);
+        self.extend(index + 1);
+        self.stamps[index] = stamp;
+    }
+
+    fn index_of(&self, shard: ShardId) -> usize {
+        self.only.map_or(shard.0.into(), |_| 0)
     }
 
     /// Whether all records before `other` are before this position too.
     pub fn covers(&self, other: &Self) -> bool {
+        if self.only != other.only {
+            return self.only > other.only;
+        }
         let own = self
-            .0
+            .stamps
             .iter()
             .copied()
             .chain(std::iter::repeat(Stamp::default()));
-        own.zip(&other.0).all(|(own, other)| own >= *other)
+        own.zip(&other.stamps).all(|(own, other)| own >= *other)
     }
 
     /// Moves behind all records that are before `other`. The union of two positions is a position again.
     pub fn join(&mut self, other: &Self) {
-        self.extend(other.0.len());
-        for (own, other) in self.0.iter_mut().zip(&other.0) {
-            *own = (*own).max(*other);
+        if self.only == other.only {
+            self.extend(other.stamps.len());
+            for (own, other) in self.stamps.iter_mut().zip(&other.stamps) {
+                *own = (*own).max(*other);
+            }
+        } else if !self.covers(other) {
+            self.clone_from(other);
         }
     }
 
     fn extend(&mut self, shards: usize) {
-        if self.0.len() < shards {
-            self.0.resize(shards, Stamp::default());
+        if self.stamps.len() < shards {
+            self.stamps.resize(shards, Stamp::default());
         }
     }
 }
@@ -92,6 +125,11 @@ impl MergedRecord {
         };
         own.iter()
             .chain(votes.iter().flat_map(|(_, vote)| vote.changes()))
+    }
+
+    /// See [`ChangeRecord::voted_changes`].
+    pub fn voted_changes(&self) -> &[KeyChange] {
+        self.record.voted_changes()
     }
 
     /// The record's position in the log of its shard, which is also its time.
@@ -139,7 +177,7 @@ impl ChangeMerger {
     /// Creates a merge of the records after `cursor`.
     pub fn new(cursor: Cursor) -> Self {
         Self {
-            queues: cursor.0.iter().copied().map(Queue::after).collect(),
+            queues: cursor.stamps.iter().copied().map(Queue::after).collect(),
             cursor,
         }
     }
@@ -148,7 +186,7 @@ impl ChangeMerger {
     pub fn follow(&mut self, layout: Layout) {
         self.cursor.extend(layout.count().get().into());
         self.queues
-            .resize_with(self.cursor.0.len(), || Queue::after(Stamp::default()));
+            .resize_with(self.cursor.stamps.len(), || Queue::after(Stamp::default()));
     }
 
     /// The position after the last released record.
@@ -161,7 +199,7 @@ impl ChangeMerger {
         self.queues
             .iter()
             .map(|queue| &queue.end)
-            .eq(&self.cursor.0)
+            .eq(&self.cursor.stamps)
     }
 
     /// Whether the latest round has reached the ends of all logs.
@@ -173,10 +211,15 @@ impl ChangeMerger {
     ///
     /// With `prefixes` the merge may lack the changes of other keys, until it is [rewound](Self::rewind).
     pub fn next_query(&self, shard: ShardId, prefixes: Option<&Prefixes>) -> Query {
-        let queue = &self.queues[usize::from(shard.0)];
+        let queue = &self.queues[self.cursor.index_of(shard)];
         let queued = queue.records.iter().map(MergedRecord::bytes);
         let (after, bytes) = (queue.fetched, PAGE_BYTES.saturating_sub(queued.sum()));
         match prefixes.cloned() {
+            prefixes if self.cursor.only.is_some() => Query::OwnChanges {
+                after,
+                bytes,
+                prefixes,
+            },
             None => Query::Changes { after, bytes },
             Some(prefixes) => Query::ChangesUnder {
                 after,
@@ -209,6 +252,10 @@ impl ChangeMerger {
     ) -> Result<(), CursorExpired> {
         for (queue, page) in self.queues.iter_mut().zip(pages) {
             queue.previous_end = std::mem::replace(&mut queue.end, page.end);
+            if self.cursor.only.is_some() {
+                // No other log can have an earlier write, so the records need no second round.
+                queue.previous_end = page.end;
+            }
             for record in page.records {
                 let mut linked = Vec::new();
                 if record.has_links() {
@@ -252,7 +299,7 @@ impl ChangeMerger {
         let record = queue
             .records
             .pop_front_if(|_| stamp <= queue.previous_end)?;
-        self.cursor.0[usize::from(shard)] = stamp;
-        Some((ShardId(shard), record))
+        self.cursor.stamps[usize::from(shard)] = stamp;
+        Some((self.cursor.only.unwrap_or(ShardId(shard)), record))
     }
 }

@@ -19,7 +19,8 @@ use crate::{
 pub struct Extension {
     /// All ranges of the transaction, and the conditions on the keys of this shard.
     pub predicates: Arc<Predicates>,
-    /// The number of shards that the sender knows of. The keys of a page are spread among them.
+    /// The number of shards that the sender knows of. The keys of a page are spread among them, unless they lie in
+    /// one partition.
     pub shards: NonZeroU16,
     /// In a `Commit`: the sum of the other participants for each [range](Predicates::ranges).
     pub sums: Vec<RangeSum>,

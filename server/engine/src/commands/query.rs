@@ -169,6 +169,18 @@ pub enum Query {
     },
     /// Lists keys and folders. Its reply is [`QueryReply::List`].
     Folders(Box<FolderQuery>),
+    /// Like [`ChangesUnder`](Self::ChangesUnder), for a reader of this log alone. No record links to another shard.
+    ///
+    /// A committed transaction has its changes at the place of its vote, from which on it has held their keys. An aborted
+    /// one has none. Only an undecided transaction still appears as a [vote](crate::ChangeRecord::voted_changes).
+    OwnChanges {
+        /// The last record that the reader has.
+        after: Stamp,
+        /// The size at which the page ends, with the omitted records.
+        bytes: u64,
+        /// The keys of interest; `None` for all.
+        prefixes: Option<Prefixes>,
+    },
 }
 
 /// The state of the due keys of a range.

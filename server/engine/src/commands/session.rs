@@ -6,7 +6,8 @@
 //!
 //! 1. [`Expire`](SessionStep::Expire) or [`Close`](SessionStep::Close) waits until all transactions that have found
 //!    the session alive are decided. No key joins it afterwards.
-//! 2. [`Keys`](SessionQuery::Keys) collects its keys from all shards.
+//! 2. [`Keys`](SessionQuery::Keys) collects its keys from all shards, or from its own if the session is
+//!    [local](SessionStep::OpenLocal).
 //! 3. [One transaction](crate::ValidTransaction::deleting) deletes them, if they still have these versions. A
 //!    cluster repeats these two steps if the keys exceed the size of a transaction.
 //! 4. [`Remove`](SessionStep::Remove) forgets the session.
@@ -41,6 +42,9 @@ pub enum SessionStep {
     Expire,
     /// Forgets a session that has ended.
     Remove,
+    /// Like [`Open`](Self::Open), for a *local* session: all its keys lie in its own shard. It stops being local when a
+    /// transaction over several shards names it, or when a split parts it from a key.
+    OpenLocal(LogTime),
 }
 
 /// The state of a session.
@@ -55,7 +59,7 @@ pub enum SessionState {
 /// A query about sessions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionQuery {
-    /// Finds the sessions whose deadline has passed, earliest first. Reply: [`SessionReply::Sessions`].
+    /// Finds the sessions whose deadline has passed, the local ones first. Reply: [`SessionReply::Sessions`].
     Due {
         /// The reader's time.
         now: LogTime,
@@ -86,6 +90,8 @@ pub enum SessionQuery {
     },
     /// Counts the keys of each session in this shard. Reply: [`SessionReply::Sizes`].
     Sizes(Vec<SessionId>),
+    /// Asks whether the shard has the session as a [local](SessionStep::OpenLocal) one. Reply: [`SessionReply::IsLocal`].
+    IsLocal(SessionId),
 }
 
 /// Selects the keys of sessions whose copies need more time.
@@ -138,4 +144,6 @@ pub enum SessionReply {
     Deadlines(Vec<(SessionId, u64)>),
     /// For each session the number of its keys, and one of them.
     Sizes(Vec<(u64, Option<Key>)>),
+    /// Whether no other shard has a key of the session.
+    IsLocal(bool),
 }

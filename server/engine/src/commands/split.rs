@@ -18,10 +18,13 @@
 //! A sender with an outdated layout gets [`Refusal::Moved`](crate::Refusal::Moved) for a command. Reads are answered
 //! from the keys that the shard has now, so their sender checks its layout afterwards.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, SessionId, Value, Version};
+use trandb_common::{Key, Partitioning, SessionId, Value, Version};
 
 use crate::{
     AttemptId, LogTime, OutcomeNote, PartResults, Share, Split, Stamp, TransactionId,
@@ -69,18 +72,26 @@ pub enum SplitCommand {
     /// Tells a shard a share that is known to be decided. A child then takes no more pages, and a shard that has lost
     /// its split in a recovery has it again. Reply: [`Finalized`](crate::Reply::Finalized).
     Confirm(Share),
-    /// Like [`Import`](Self::Import), with the notes of the page's outcomes.
-    ImportWithNotes(SplitPage, Notes),
+    /// Like [`Import`](Self::Import), with the notes of the page.
+    ImportWithNotes(SplitPage, PageNotes),
+    /// A [`Begin`](Self::Begin), a [`Clear`](Self::Clear) or a [`Confirm`](Self::Confirm) in a database with partitions.
+    /// The shard adopts the patterns together with the step.
+    Partitioned(Partitioning, Box<SplitCommand>),
 }
 
-/// The notes of outcomes, which the encoding of a page lacks.
-type Notes = BTreeMap<TransactionId, OutcomeNote>;
+/// The parts of a page that its encoding lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PageNotes {
+    pub(crate) outcomes: BTreeMap<TransactionId, OutcomeNote>,
+    /// The sessions of the page that are [local](crate::SessionStep::OpenLocal) at the child.
+    pub(crate) local_sessions: BTreeSet<SessionId>,
+}
 
 impl From<SplitPage> for SplitCommand {
     /// The import of the page. Only a cluster that knows notes has any.
     fn from(mut page: SplitPage) -> Self {
         match std::mem::take(&mut page.notes) {
-            notes if notes.is_empty() => Self::Import(page),
+            notes if notes == PageNotes::default() => Self::Import(page),
             notes => Self::ImportWithNotes(page, notes),
         }
     }
@@ -124,9 +135,9 @@ pub struct SplitPage {
     /// Whether the page has all that had changed when it was read.
     pub(crate) is_current: bool,
     pub(crate) handover: Option<Handover>,
-    /// The notes of the outcomes, until the page becomes a command.
+    /// The notes, until the page becomes a command.
     #[serde(skip)]
-    pub(crate) notes: Notes,
+    pub(crate) notes: PageNotes,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -180,6 +191,15 @@ pub(crate) struct Handover {
 }
 
 impl SplitCommand {
+    /// Adds the patterns of the database to the step, if there are any.
+    #[must_use]
+    pub fn partitioned(self, partitioning: &Partitioning) -> Self {
+        if partitioning.is_empty() {
+            return self;
+        }
+        Self::Partitioned(partitioning.clone(), Box::new(self))
+    }
+
     /// The time that the step carries. A child takes its time from its pages alone.
     pub fn time(&self) -> Option<LogTime> {
         match self {

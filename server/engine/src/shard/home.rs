@@ -203,6 +203,7 @@ impl Shard {
         }
         let part = extended.as_ref().unwrap_or(part);
         if let Some(Extension { predicates, .. }) = extension {
+            self.use_local_sessions(predicates, !commit.participants.is_empty());
             self.join_sessions(predicates, &part.writes, first_version.counter);
         }
         self.log_writes(record_kind(commit), &part.writes, first_version);

@@ -106,7 +106,7 @@ impl Shard {
                 _ => Self::growth_max(command) + joined_bytes(extension),
             },
             Command::Session(session) => match session.step {
-                SessionStep::Open(_) => SESSION_BYTES + FINALIZED_BYTES,
+                SessionStep::Open(_) | SessionStep::OpenLocal(_) => SESSION_BYTES + FINALIZED_BYTES,
                 _ => 0,
             },
             Command::Batch(batch) => batch.growth_max,

@@ -112,6 +112,7 @@ impl Shard {
         if let Some(predicates) = predicates {
             let ranges = predicates.ranges().cloned().collect();
             self.locks.acquire_ranges(prepare.attempt, ranges);
+            self.use_local_sessions(predicates, true);
             self.join_sessions(predicates, &part.writes, self.counter + 1);
         }
         let first_version = self.version(self.counter + 1);

@@ -7,6 +7,7 @@
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU16,
 };
 
 use trandb_common::{
@@ -214,9 +215,8 @@ impl Shard {
         let mut room = TRANSACTION_BYTES_MAX as u64;
         let reads = predicates.range_reads.iter().map(|read| {
             let entries = in_order(self.entries_in(&read.range), read.reverse);
-            let share = read
-                .limit
-                .map(|limit| range::share_of_page(limit, extension.shards));
+            let shards = self.spread_of(&read.range, extension.shards);
+            let share = read.limit.map(|limit| range::share_of_page(limit, shards));
             let part = self.take_part(entries, share, now, room, withheld.as_deref_mut());
             room = room.saturating_sub(part.sum.bytes);
             part
@@ -230,6 +230,13 @@ impl Shard {
             })
         });
         checks.chain(reads).chain(deletes).collect()
+    }
+
+    /// The number of shards among which the keys of `range` are spread, in a database of `shards`.
+    pub(super) fn spread_of(&self, range: &KeyRange, shards: NonZeroU16) -> NonZeroU16 {
+        self.partitioning
+            .partition_of(&range.prefix)
+            .map_or(shards, |_| NonZeroU16::MIN)
     }
 
     /// The checks of ranges that fail in a `Commit`, whatever becomes of its other keys. There are none while a

@@ -4,8 +4,8 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, ListQuery, ListedEntry, LogTime,
-    Mutation, Query, QueryReply, Stamp, Unresolved, Withheld,
+    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, InDoubtAttempt, ListQuery,
+    ListedEntry, LogTime, Mutation, Query, QueryReply, Stamp, Unresolved, Withheld,
     changes::change_log::{PAGE_BYTES, RecordKind},
     contention::locks::Lock,
     store::entry::Entry,
@@ -165,6 +165,11 @@ impl Shard {
                 records: fill_page_under(log?.after(*after)?, *bytes, prefixes),
                 end: log?.end(),
             }),
+            Query::OwnChanges {
+                after,
+                bytes,
+                prefixes,
+            } => QueryReply::Changes(self.own_changes(*after, *bytes, prefixes.as_deref())?),
             Query::Linked { after, attempts } => {
                 let log = log.filter(|log| log.after(*after).is_some())?;
                 let records = attempts.iter().map(|attempt| log.linked(*attempt).cloned());
@@ -182,11 +187,33 @@ impl Shard {
                 QueryReply::Unchanged(!self.has_changed(*after, is_selected)?)
             }
             Query::PreparedWriters(range) => {
-                let is_selected = |write: &Mutation| range.locate(write.key().as_bytes()).is_eq();
-                let (prepared, _) = self.attempts.prepared_and_finalized();
-                let writers = prepared.filter(|prepared| prepared.writes.iter().any(is_selected));
-                QueryReply::PreparedWriters(writers.map(|writer| writer.in_doubt).collect())
+                QueryReply::PreparedWriters(self.prepared_writers(range))
             }
+        })
+    }
+
+    fn prepared_writers(&self, range: &ListQuery) -> Vec<InDoubtAttempt> {
+        let is_selected = |write: &Mutation| range.locate(write.key().as_bytes()).is_eq();
+        let (prepared, _) = self.attempts.prepared_and_finalized();
+        let writers = prepared.filter(|prepared| prepared.writes.iter().any(is_selected));
+        writers.map(|writer| writer.in_doubt).collect()
+    }
+
+    fn own_changes(
+        &self,
+        after: Stamp,
+        bytes: u64,
+        prefixes: Option<&[Vec<u8>]>,
+    ) -> Option<ChangePage> {
+        let log = self.change_log.as_ref()?;
+        let page = fill_page_under(log.after(after)?, bytes, prefixes.unwrap_or(&[Vec::new()]));
+        let is_undecided = |attempt| self.attempts.prepared(attempt).is_some();
+        Some(ChangePage {
+            records: page
+                .iter()
+                .map(|record| log.unlink(record, is_undecided))
+                .collect(),
+            end: log.end(),
         })
     }
 

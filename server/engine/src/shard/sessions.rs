@@ -41,16 +41,21 @@ impl Shard {
         // The record of the `Open`, which keeps a late copy from reviving the session (I5).
         let opening = AttemptId(session.into());
         match step {
-            SessionStep::Open(_) if self.attempts.is_finalized(opening) => {}
-            SessionStep::Open(expires) if self.clock > expires => {
+            SessionStep::Open(_) | SessionStep::OpenLocal(_)
+                if self.attempts.is_finalized(opening) => {}
+            SessionStep::Open(expires) | SessionStep::OpenLocal(expires)
+                if self.clock > expires =>
+            {
                 return Reply::Refused(Refusal::Expired { clock: self.clock });
             }
-            SessionStep::Open(_) if self.attempts.is_full() => {
+            SessionStep::Open(_) | SessionStep::OpenLocal(_) if self.attempts.is_full() => {
                 return Reply::Refused(Refusal::Overloaded);
             }
-            SessionStep::Open(expires) => {
+            SessionStep::Open(expires) | SessionStep::OpenLocal(expires) => {
                 self.attempts.insert_finalized(opening, expires);
                 self.sessions.set(session, renewed);
+                self.sessions
+                    .set_local(session, matches!(step, SessionStep::OpenLocal(_)));
             }
             SessionStep::Renew if self.is_alive(session) => self.sessions.set(session, renewed),
             SessionStep::Close if self.is_alive(session) => self.sessions.set(session, LogTime(0)),
@@ -171,6 +176,20 @@ impl Shard {
         });
         let error = MutationError::SessionRequired;
         leaving.map_or(Ok(()), |write| Err(Refusal::Inapplicable { write, error }))
+    }
+
+    /// Notes a transaction that may add keys to local sessions. With `has_other_shards` they are not local any more.
+    pub(super) fn use_local_sessions(&mut self, predicates: &Predicates, has_other_shards: bool) {
+        for condition in &predicates.conditions {
+            if let ValueTest::SessionAlive(session) = condition.test
+                && self.sessions.is_local(session)
+            {
+                self.sessions.set_local(session, !has_other_shards);
+                if let Some(copy) = &mut self.copy {
+                    copy.note_session(session);
+                }
+            }
+        }
     }
 
     /// Makes members of those `writes` that are under a session. They take the counters from `first` on.
@@ -303,6 +322,9 @@ impl Shard {
                 sessions
                     .filter(|one| !self.sessions.all().contains_key(one))
                     .collect()
+            }
+            SessionQuery::IsLocal(session) => {
+                return SessionReply::IsLocal(self.sessions.is_local(*session));
             }
             SessionQuery::List(listing) => return SessionReply::List(self.list_copies(listing)),
             SessionQuery::Renewals(renewals) => return self.renewals(renewals),

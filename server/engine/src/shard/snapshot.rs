@@ -4,7 +4,8 @@
 //! chunk      "trandb shard 2", items, checksum
 //! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
 //!            lock queue, locked ranges, reserved ranges, views, sessions, members of sessions, splits,
-//!            entries, outcomes, end: in this order, each kind sorted by key; a chunk has whole items, at least one
+//!            local sessions, patterns, entries, outcomes, end: in this order, each kind sorted; a chunk has whole
+//!            items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -24,7 +25,7 @@
 use std::{collections::BTreeMap, hash::Hasher as _, io, iter, num::NonZeroU16, sync::Arc, vec};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, SessionId, TransactionId, Value};
+use trandb_common::{Key, KeyRange, Partitioning, SessionId, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
 use super::{Shard, backup::RunningBackup, split::Splits, views::View};
@@ -136,6 +137,8 @@ enum Item {
     LogsFully(Stamp),
     Splits(Box<Splits>),
     NotedOutcome(TransactionId, Box<MovedOutcome>, OutcomeNote),
+    LocalSession(SessionId),
+    Partitioning(Partitioning),
 }
 
 impl Item {
@@ -309,6 +312,11 @@ impl Shard {
                 (self.splits != Splits::default())
                     .then(|| Item::Splits(Box::new(self.splits.clone()))),
             )
+            .chain(self.sessions.local().map(Item::LocalSession))
+            .chain(
+                (!self.partitioning.is_empty())
+                    .then(|| Item::Partitioning(self.partitioning.clone())),
+            )
     }
 }
 
@@ -440,6 +448,8 @@ impl SnapshotRestorer {
             }
             Item::Backup(running) => shard.backup = Some(running),
             Item::Splits(splits) => shard.splits = *splits,
+            Item::Partitioning(partitioning) => shard.partitioning = partitioning,
+            Item::LocalSession(session) => shard.sessions.set_local(session, true),
             Item::View(id, view) => drop(shard.views.insert(id, view)),
             Item::Session(session, deadline) => shard.sessions.set(session, deadline),
             Item::SessionMember(counter, session, key) => {

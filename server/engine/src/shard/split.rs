@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Version};
+use trandb_common::{Key, Partitioning, SessionId, Version};
 
 use super::{Shard, uncount};
 use crate::{
@@ -70,6 +70,24 @@ impl Shard {
         self.splits.share
     }
 
+    /// The patterns of the partitions. The only shard of a database gets new ones with each run, until one is decided.
+    pub fn partitioning(&self) -> &Partitioning {
+        &self.partitioning
+    }
+
+    /// Sets the patterns of a founding shard, before its first command.
+    pub fn set_partitioning(&mut self, partitioning: Partitioning) {
+        self.partitioning = partitioning;
+    }
+
+    /// The memory of the outcomes that are older than the partitions, in bytes. Each split copies them.
+    pub fn unpartitioned_outcome_bytes(&self) -> u64 {
+        if self.partitioning.is_empty() {
+            return 0;
+        }
+        self.outcomes.sizes().unpartitioned
+    }
+
     /// The stage of the split that the shard takes part in, if there is one.
     pub fn split_stage(&self) -> Option<SplitStage> {
         let Splits {
@@ -121,9 +139,9 @@ impl Shard {
     pub(super) fn visible_to(
         &self,
         reader: Option<AttemptId>,
-    ) -> impl Fn(&Entry<'_>) -> bool + Clone + use<> {
+    ) -> impl Fn(&Entry<'_>) -> bool + Clone + use<'_> {
         let share = self.visible_share(reader);
-        move |entry| share.is_none_or(|share| share.contains(entry.key))
+        move |entry| share.is_none_or(|share| share.contains(entry.key, &self.partitioning))
     }
 
     /// The share to which `reader` is limited; `None` if it may see all entries.
@@ -136,7 +154,7 @@ impl Shard {
     /// Whether `key` belongs to another shard since a split.
     pub(super) fn has_moved(&self, key: &Key) -> bool {
         self.share()
-            .is_some_and(|share| !share.contains(key.as_bytes()))
+            .is_some_and(|share| !share.contains(key.as_bytes(), &self.partitioning))
     }
 
     /// The run that has frozen the moving keys.
@@ -152,7 +170,7 @@ impl Shard {
         let run = self.freezing_run()?;
         run.split
             .child
-            .contains(key.as_bytes())
+            .contains(key.as_bytes(), &self.partitioning)
             .then_some(run.attempt)
     }
 
@@ -161,7 +179,8 @@ impl Shard {
     pub(super) fn has_expired(&self, entry: Entry<'_>, now: LogTime) -> bool {
         let frozen = || {
             let run = self.freezing_run()?;
-            run.freeze.filter(|_| run.split.child.contains(entry.key))
+            run.freeze
+                .filter(|_| run.split.child.contains(entry.key, &self.partitioning))
         };
         entry.is_due(now) && frozen().is_none_or(|freeze| entry.is_due(freeze.since))
     }
@@ -170,13 +189,17 @@ impl Shard {
         if let Some(now) = command.time() {
             self.advance_clock(now);
         }
+        let (command, partitioning) = match command {
+            SplitCommand::Partitioned(partitioning, step) => (&**step, partitioning),
+            step => (step, &Partitioning::NONE),
+        };
         let reply = match *command {
             SplitCommand::Begin {
                 attempt,
                 split,
                 outcome_budget,
-            } => self.begin_run(attempt, split, outcome_budget),
-            SplitCommand::Clear(run) => self.clear_child(run),
+            } => self.begin_run(attempt, split, outcome_budget, partitioning),
+            SplitCommand::Clear(run) => self.clear_child(run, partitioning),
             SplitCommand::Import(ref page) => self.import(page, &page.notes),
             SplitCommand::ImportWithNotes(ref page, ref notes) => self.import(page, notes),
             SplitCommand::Freeze {
@@ -188,7 +211,8 @@ impl Shard {
             }),
             SplitCommand::Decide(attempt) => self.decide_split(attempt),
             SplitCommand::Sweep { .. } => Some(self.sweep()),
-            SplitCommand::Confirm(share) => Some(self.confirm_share(share)),
+            SplitCommand::Confirm(share) => Some(self.confirm_share(share, partitioning)),
+            SplitCommand::Partitioned(..) => None,
         };
         reply.unwrap_or(Reply::Refused(Refusal::Expired { clock: self.clock }))
     }
@@ -205,10 +229,12 @@ impl Shard {
         attempt: AttemptId,
         split: Split,
         outcome_budget: u64,
+        partitioning: &Partitioning,
     ) -> Option<Reply> {
         if self.has_reached(split.parent) || self.has_leftovers() {
             return None;
         }
+        self.partitioning = partitioning.clone();
         self.counter += 1;
         let run = self.version(self.counter);
         self.end_run();
@@ -232,7 +258,7 @@ impl Shard {
             return None;
         }
         let mut locks = self.locks.by_key().keys();
-        let moving = locks.find(|key| run.split.child.contains(key.as_bytes()));
+        let moving = locks.find(|key| run.split.child.contains(key.as_bytes(), &self.partitioning));
         let holder = (moving.and_then(|key| self.locks.key_holder(key)))
             .or_else(|| self.locks.ranges().keys().next().copied())
             .or_else(|| self.backup_lock());
@@ -292,9 +318,10 @@ impl Shard {
         needed.min(self.outcomes.budget())
     }
 
-    fn confirm_share(&mut self, share: Share) -> Reply {
+    fn confirm_share(&mut self, share: Share, partitioning: &Partitioning) -> Reply {
         self.splits.incoming = None;
         if !self.has_reached(share) {
+            self.partitioning = partitioning.clone();
             self.narrow(share, Leftovers::default());
         }
         Reply::Finalized
@@ -312,6 +339,18 @@ impl Shard {
         {
             self.sessions.remove(session);
         }
+        let local: Vec<_> = self.sessions.local().collect();
+        for session in local {
+            if !self.is_local_within(session, share) {
+                self.sessions.set_local(session, false);
+            }
+        }
+    }
+
+    /// Whether a session is local, and `share` has all its keys.
+    pub(super) fn is_local_within(&self, session: SessionId, share: Share) -> bool {
+        let mut keys = self.members.of(session).map(|(key, _)| key.as_bytes());
+        self.sessions.is_local(session) && keys.all(|key| share.contains(key, &self.partitioning))
     }
 
     fn sweep(&mut self) -> Reply {
@@ -353,9 +392,10 @@ impl Shard {
             .records_after(after)
             .take(STEP_ENTRIES)
             .collect();
-        let moved = records
-            .iter()
-            .filter(|(_, record)| self.share().is_some_and(|share| record.has_left(share)));
+        let moved = records.iter().filter(|(_, record)| {
+            self.share()
+                .is_some_and(|share| record.has_left(share, &self.partitioning))
+        });
         let last = records.get(STEP_ENTRIES - 1).map(|(id, _)| **id);
         (moved.map(|(id, _)| **id).collect(), last)
     }

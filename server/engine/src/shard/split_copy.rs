@@ -6,19 +6,19 @@
 //! left. These notes are not replicated: a run ends with its replica.
 //!
 //! The child gets the outcomes whose home it becomes. The parent's copies then count as
-//! [acknowledged](Shard::moved_outcomes). Both shards keep an outcome that does not tell its home: an abort by id, or
-//! the outcome of an older cluster.
+//! [acknowledged](Shard::moved_outcomes). Both shards keep an outcome that does not tell its home: an abort by id,
+//! the outcome of an older cluster, or an outcome from before the partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use trandb_common::{Key, SessionId, Version, limits::SNAPSHOT_WATCH_GRACE};
+use trandb_common::{Key, Partitioning, SessionId, Version, limits::SNAPSHOT_WATCH_GRACE};
 
 use super::{
     Shard,
     split::{Incoming, Outgoing, READERS_WAIT_MAX, STEP_ENTRIES},
 };
 use crate::{
-    AttemptId, ChangeRecord, Command, OutcomeNote, Reply, Share, SplitPage, Stamp, TransactionId,
+    AttemptId, ChangeRecord, Command, PageNotes, Reply, Share, SplitPage, Stamp, TransactionId,
     changes::change_log::{ChangeLog, RecordKind},
     commands::split::{Handover, MovedEntry, MovedOutcome},
     store::{
@@ -36,6 +36,7 @@ const PAGE_BYTES: u64 = 512 * 1024;
 #[derive(Debug, Clone)]
 pub(super) struct SplitCopy {
     moving: Share,
+    partitioning: Partitioning,
     /// The shard's counter of versions when the run began.
     counter: u64,
     pages: u64,
@@ -62,7 +63,7 @@ impl SplitCopy {
             Scan::After(last) => Some(key) <= last.as_ref(),
             Scan::AfterOutcome(_) | Scan::Done => true,
         };
-        if is_scanned && self.moving.contains(key.as_bytes()) {
+        if is_scanned && self.moving.contains(key.as_bytes(), &self.partitioning) {
             self.keys.insert(key.clone());
         }
     }
@@ -81,8 +82,11 @@ impl SplitCopy {
         }
     }
 
-    fn note_session(&mut self, session: SessionId) {
-        if self.moving.contains(session.key().as_bytes()) {
+    pub(super) fn note_session(&mut self, session: SessionId) {
+        if self
+            .moving
+            .contains(session.key().as_bytes(), &self.partitioning)
+        {
             self.sessions.insert(session);
         }
     }
@@ -102,6 +106,7 @@ impl Shard {
         let run = self.splits.outgoing.filter(|run| run.attempt == attempt)?;
         self.copy = Some(Box::new(SplitCopy {
             moving: run.split.child,
+            partitioning: self.partitioning.clone(),
             counter: self.counter,
             pages: 0,
             scan: Scan::After(None),
@@ -139,7 +144,7 @@ impl Shard {
             is_of_scan: true,
             is_current: false,
             handover: None,
-            notes: BTreeMap::new(),
+            notes: PageNotes::default(),
         };
         self.scan_into(&mut page, &mut copy);
         self.scan_outcomes_into(&mut page, &mut copy);
@@ -166,7 +171,7 @@ impl Shard {
             if page.bytes >= PAGE_BYTES {
                 return;
             }
-            if copy.moving.contains(key.as_bytes()) {
+            if copy.moving.contains(key.as_bytes(), &self.partitioning) {
                 if self
                     .entries
                     .get(&key)
@@ -196,7 +201,7 @@ impl Shard {
             if count == STEP_ENTRIES || page.bytes >= PAGE_BYTES {
                 return;
             }
-            if record.may_belong_to(copy.moving) {
+            if record.may_belong_to(copy.moving, &self.partitioning) {
                 self.add_outcome(page, *transaction, copy.moving);
             }
             *last = Some(*transaction);
@@ -212,6 +217,9 @@ impl Shard {
                 self.add_outcome(page, transaction, copy.moving);
             } else if let Some(session) = copy.sessions.pop_first() {
                 page.bytes += SESSION_BYTES;
+                if self.is_local_within(session, copy.moving) {
+                    page.notes.local_sessions.insert(session);
+                }
                 page.sessions
                     .push((session, self.sessions.all().get(&session).copied()));
             } else {
@@ -235,14 +243,16 @@ impl Shard {
     }
 
     fn add_outcome(&self, page: &mut SplitPage, transaction: TransactionId, moving: Share) {
-        let record = self.outcomes.copy_for_child(transaction, moving);
+        let record = self
+            .outcomes
+            .copy_for_child(transaction, moving, &self.partitioning);
         page.bytes += record
             .as_ref()
             .map_or(size_of::<TransactionId>() as u64 * 2, |record| {
                 record.bytes()
             });
         if let Some(note) = record.as_ref().and_then(Record::note) {
-            page.notes.insert(transaction, note);
+            page.notes.outcomes.insert(transaction, note);
         }
         page.outcomes
             .push((transaction, record.map(MovedOutcome::from)));
@@ -264,7 +274,11 @@ impl Shard {
         })
     }
 
-    pub(super) fn clear_child(&mut self, run: Version) -> Option<Reply> {
+    pub(super) fn clear_child(
+        &mut self,
+        run: Version,
+        partitioning: &Partitioning,
+    ) -> Option<Reply> {
         let may_clear = match self.splits.incoming {
             Some(incoming) => incoming.run < run || incoming == Incoming { run, pages: 0 },
             None => self.share().is_none(),
@@ -273,6 +287,7 @@ impl Shard {
             return None;
         }
         self.splits.incoming = Some(Incoming { run, pages: 0 });
+        self.partitioning = partitioning.clone();
         (self.splits.share, self.change_log) = (None, None);
         for key in self.keys_after(None) {
             self.discard(&key);
@@ -292,11 +307,7 @@ impl Shard {
         })
     }
 
-    pub(super) fn import(
-        &mut self,
-        page: &SplitPage,
-        notes: &BTreeMap<TransactionId, OutcomeNote>,
-    ) -> Option<Reply> {
+    pub(super) fn import(&mut self, page: &SplitPage, notes: &PageNotes) -> Option<Reply> {
         let incoming = self
             .splits
             .incoming
@@ -315,7 +326,7 @@ impl Shard {
         for (transaction, moved) in &page.outcomes {
             self.outcomes.remove(*transaction);
             if let Some(moved) = moved.clone() {
-                let record = moved.into_record(notes.get(transaction).cloned());
+                let record = moved.into_record(notes.outcomes.get(transaction).cloned());
                 self.outcomes.insert(*transaction, record);
             }
         }
@@ -324,6 +335,8 @@ impl Shard {
                 Some(deadline) => self.sessions.set(*session, *deadline),
                 None => self.sessions.remove(*session),
             }
+            self.sessions
+                .set_local(*session, notes.local_sessions.contains(session));
         }
         // A run goes on after a thaw.
         (self.splits.share, self.change_log) = (None, None);

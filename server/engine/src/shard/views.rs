@@ -308,7 +308,8 @@ impl Shard {
             ViewRead::Page(page, shards) | ViewRead::Outline(page, shards) => {
                 let entries = entries(&page.range, page.reverse)?;
                 let room = TRANSACTION_BYTES_MAX as u64;
-                let share = page.limit.map(|limit| share_of_view_page(limit, *shards));
+                let shards = self.spread_of(&page.range, *shards);
+                let share = page.limit.map(|limit| share_of_view_page(limit, shards));
                 let mut withheld = matches!(read, ViewRead::Outline(..)).then(Withheld::default);
                 let part = self.take_part(entries, share, *opened, room, withheld.as_mut());
                 match withheld {

@@ -24,11 +24,14 @@ pub(crate) fn member_bytes(key: &Key) -> u64 {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SessionDeadlines {
     by_session: BTreeMap<SessionId, LogTime>,
-    by_deadline: BTreeSet<(LogTime, SessionId)>,
+    /// The [local](crate::SessionStep::OpenLocal) sessions, by their deadlines.
+    local: BTreeSet<(LogTime, SessionId)>,
+    /// All other sessions, by their deadlines.
+    spread: BTreeSet<(LogTime, SessionId)>,
 }
 
 impl SessionDeadlines {
-    /// The complete state.
+    /// All deadlines.
     pub(crate) fn all(&self) -> &BTreeMap<SessionId, LogTime> {
         &self.by_session
     }
@@ -37,22 +40,55 @@ impl SessionDeadlines {
         self.by_session.len() as u64 * SESSION_BYTES
     }
 
+    /// Sets the deadline of a session. A new session is not local.
     pub(crate) fn set(&mut self, session: SessionId, deadline: LogTime) {
+        self.insert(session, deadline, self.is_local(session));
+    }
+
+    /// Does nothing for an unknown session.
+    pub(crate) fn set_local(&mut self, session: SessionId, is_local: bool) {
+        if self.is_local(session) != is_local
+            && let Some(&deadline) = self.by_session.get(&session)
+        {
+            self.insert(session, deadline, is_local);
+        }
+    }
+
+    fn insert(&mut self, session: SessionId, deadline: LogTime, is_local: bool) {
         self.remove(session);
         self.by_session.insert(session, deadline);
-        self.by_deadline.insert((deadline, session));
+        let index = if is_local {
+            &mut self.local
+        } else {
+            &mut self.spread
+        };
+        index.insert((deadline, session));
     }
 
     pub(crate) fn remove(&mut self, session: SessionId) {
         if let Some(deadline) = self.by_session.remove(&session) {
-            self.by_deadline.remove(&(deadline, session));
+            self.local.remove(&(deadline, session));
+            self.spread.remove(&(deadline, session));
         }
     }
 
-    /// The sessions whose deadline is `now` or earlier, earliest first.
+    pub(crate) fn is_local(&self, session: SessionId) -> bool {
+        let deadline = self.by_session.get(&session);
+        deadline.is_some_and(|deadline| self.local.contains(&(*deadline, session)))
+    }
+
+    pub(crate) fn local(&self) -> impl Iterator<Item = SessionId> {
+        self.local.iter().map(|(_, session)| *session)
+    }
+
+    /// The sessions whose deadline is `now` or earlier, earliest first. The local ones precede all others, which stay due
+    /// while any shard is down.
     pub(crate) fn due(&self, now: LogTime) -> impl Iterator<Item = SessionId> {
-        let all = self.by_deadline.iter();
-        all.map_while(move |(deadline, session)| (*deadline <= now).then_some(*session))
+        let due = ..=(now, SessionId::from(u128::MAX));
+        self.local
+            .range(due)
+            .chain(self.spread.range(due))
+            .map(|(_, session)| *session)
     }
 }
 

@@ -16,7 +16,7 @@
 //! may be out of date. If it repeats all of them, they held when it began, and there is no second round. If it
 //! repeats all but one, the moment is that of the one, and only the others need a confirmation.
 //!
-//! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to all shards. If the
+//! Ranges take the same two rounds, by [`Query::ObserveRanges`] and [`Query::ConfirmRanges`] to their shards. If the
 //! first round has only outlined the pages, a third one fetches their large values. A value with the confirmed version is
 //! the right one, whenever it is read (I10).
 //!
@@ -43,6 +43,7 @@ pub struct OptimisticRead {
     parts: BTreeMap<ShardId, Arc<TransactionOps>>,
     /// The ranges, if there are any.
     extension: Option<Arc<Extension>>,
+    shards_of_ranges: BTreeSet<ShardId>,
     layout: Layout,
 }
 
@@ -60,6 +61,7 @@ impl OptimisticRead {
             operations: Arc::clone(body.operations()),
             parts,
             extension: body.extension(ShardId(0), shards).map(Arc::new),
+            shards_of_ranges: body.shards_of_ranges(shards),
             layout: shards,
         })
     }
@@ -69,16 +71,16 @@ impl OptimisticRead {
         self.parts.len() > 1 && self.extension.is_none()
     }
 
-    /// The queries of the first round for the ranges, one for each shard.
+    /// The queries of the first round for the ranges, one for each of their shards.
     pub fn observe_ranges(&self, now: LogTime) -> Vec<(ShardId, Query)> {
         let Some(extension) = &self.extension else {
             return Vec::new();
         };
         let query = |shard| {
             let extension = Arc::clone(extension);
-            (ShardId(shard), Query::ObserveRanges { extension, now })
+            (shard, Query::ObserveRanges { extension, now })
         };
-        (0..extension.shards.get()).map(query).collect()
+        self.shards_of_ranges.iter().copied().map(query).collect()
     }
 
     /// Like [`observe_ranges`](Self::observe_ranges), for outlines of the pages.
@@ -163,10 +165,10 @@ impl OptimisticRead {
         if observations.len() == 1 && self.parts.is_empty() {
             return Vec::new();
         }
-        let query = |(observation, shard): (&RangeObservation, u16)| {
+        let query = |(observation, shard): (&RangeObservation, &ShardId)| {
             let (covered, since) = (observation.covered.clone(), observation.latest);
             (
-                ShardId(shard),
+                *shard,
                 Query::ConfirmRanges {
                     covered,
                     since,
@@ -174,7 +176,11 @@ impl OptimisticRead {
                 },
             )
         };
-        observations.iter().zip(0..).map(query).collect()
+        observations
+            .iter()
+            .zip(&self.shards_of_ranges)
+            .map(query)
+            .collect()
     }
 
     /// The queries of the first round. The other methods take their observations in this order.

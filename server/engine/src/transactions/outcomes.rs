@@ -25,7 +25,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use trandb_common::limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES};
+use trandb_common::{
+    Partitioning,
+    limits::{OUTCOME_KEPT, OUTCOME_RESERVE_BYTES},
+};
 
 use crate::{
     AttemptId, Digest, Failure, HomeDecision, LogTime, NodeRoom, OutcomeNote, PartResults,
@@ -132,14 +135,23 @@ impl Record {
     }
 
     /// Whether a client may send the transaction again, and `share` may then be its home.
-    pub(crate) fn may_belong_to(&self, share: Share) -> bool {
-        self.is_of_client() && self.home.is_none_or(|home| share.contains_slot(home))
+    pub(crate) fn may_belong_to(&self, share: Share, partitioning: &Partitioning) -> bool {
+        self.is_of_client() && !self.has_home_outside(share, partitioning)
     }
 
     /// Whether the record is retained for a home outside `share`.
-    pub(crate) fn has_left(&self, share: Share) -> bool {
-        self.retained_until != LogTime::default()
-            && self.home.is_some_and(|home| !share.contains_slot(home))
+    pub(crate) fn has_left(&self, share: Share, partitioning: &Partitioning) -> bool {
+        self.retained_until != LogTime::default() && self.has_home_outside(share, partitioning)
+    }
+
+    fn unpartitioned_bytes(&self) -> u64 {
+        let slot = self.home.filter(|home| !home.is_partitioned());
+        slot.map_or(0, |_| self.bytes())
+    }
+
+    fn has_home_outside(&self, share: Share, partitioning: &Partitioning) -> bool {
+        self.home
+            .is_some_and(|home| share.contains_slot(home, partitioning) == Some(false))
     }
 
     /// Whether the transaction is decided, and a client may send it again.
@@ -188,6 +200,8 @@ pub(crate) struct Sizes {
     pub(crate) unnoted: u64,
     /// All other records.
     pub(crate) short_lived: u64,
+    /// The part of `noted` whose slots were made without partitions.
+    pub(crate) unpartitioned: u64,
 }
 
 impl Sizes {
@@ -202,10 +216,12 @@ impl Sizes {
 
     fn add(&mut self, record: &Record) {
         *self.of_kind(record) += record.bytes();
+        self.unpartitioned += record.unpartitioned_bytes();
     }
 
     fn subtract(&mut self, record: &Record) {
         *self.of_kind(record) -= record.bytes();
+        self.unpartitioned -= record.unpartitioned_bytes();
     }
 }
 
@@ -527,11 +543,12 @@ impl Outcomes {
         &self,
         transaction: TransactionId,
         child: Share,
+        partitioning: &Partitioning,
     ) -> Option<Record> {
         let mut record = self
             .records
             .get(&transaction)
-            .filter(|it| it.may_belong_to(child))?
+            .filter(|it| it.may_belong_to(child, partitioning))?
             .clone();
         if let State::Committed { unfinalized, .. } = &mut record.state {
             unfinalized.clear();

@@ -90,6 +90,10 @@ impl SizeCheck {
         if usize::from(layout.count().get()) <= MARGIN || !(has_ranges || has_many_keys) {
             return None;
         }
+        let parts = body.parts(layout);
+        if parts.len() <= MARGIN {
+            return None;
+        }
         let predicates = body.predicates().map(|all| {
             let mut ranges = Predicates::clone(all);
             ranges.conditions.clear();
@@ -110,7 +114,7 @@ impl SizeCheck {
                 },
             )
         };
-        let queries = body.parts(layout).into_iter().map(query).collect();
+        let queries = parts.into_iter().map(query).collect();
         Some(Self {
             predicates,
             queries,

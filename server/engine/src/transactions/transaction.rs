@@ -43,7 +43,12 @@
 //! have the same bytes. The hash must be cryptographic: a collision would report "committed" for a
 //! body that never ran. SHA-256 (FIPS 180-4) is available to every client.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -240,6 +245,15 @@ impl ValidTransaction {
         (!own.is_empty()).then(|| Extension::new(own, shards.count()))
     }
 
+    /// The shards that may have keys of the ranges.
+    pub fn shards_of_ranges(&self, layout: Layout) -> BTreeSet<ShardId> {
+        let ranges = self.predicates.iter().flat_map(|all| all.ranges());
+        let of_partitions: Option<_> = ranges
+            .map(|range| layout.route_prefix(&range.prefix))
+            .collect();
+        of_partitions.unwrap_or_else(|| layout.shards().collect())
+    }
+
     /// The operations of each shard, home included, in the order of the body. A shard with only conditions or ranges
     /// has an empty part.
     pub fn parts(&self, shards: impl Into<Layout>) -> BTreeMap<ShardId, Arc<TransactionOps>> {
@@ -264,8 +278,12 @@ impl ValidTransaction {
             part.writes.push(write.clone());
         }
         let conditions = self.predicates.iter().flat_map(|all| all.keys());
-        let of_ranges = shards.shards().take_while(|_| self.has_ranges());
-        for shard in conditions.map(|key| route(key, shards)).chain(of_ranges) {
+        let of_ranges = self.shards_of_ranges(shards);
+        for shard in conditions
+            .map(|key| route(key, shards))
+            .chain(of_ranges)
+            .chain([home])
+        {
             parts.entry(shard).or_default();
         }
         let parts = parts.into_iter();
@@ -342,8 +360,6 @@ fn hash_bytes(hash: &mut Sha256, bytes: &[u8]) {
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU16;
-
-    use std::collections::BTreeSet;
 
     use trandb_common::{Key, Value, transaction::Check};
 

@@ -176,7 +176,7 @@ proptest! {
             let _ = shard.apply(&log_changes);
             shard.change_log_end().expect("a log")
         });
-        let mut reader = Reader { merger: ChangeMerger::new(Cursor(ends.collect())), prefixes, pages: Vec::new(), events: Vec::new() };
+        let mut reader = Reader { merger: ChangeMerger::new(Cursor::new(ends.collect())), prefixes, pages: Vec::new(), events: Vec::new() };
         let mut committed = Vec::new();
         for (choice, number) in steps {
             running.retain(|(_, transaction)| !transaction.1.is_empty());
@@ -224,7 +224,7 @@ fn range_deletion_is_one_event() {
         shard.change_log_end().expect("a log")
     });
     let mut reader = Reader {
-        merger: ChangeMerger::new(Cursor(ends.collect())),
+        merger: ChangeMerger::new(Cursor::new(ends.collect())),
         prefixes: None,
         pages: Vec::new(),
         events: Vec::new(),
@@ -300,7 +300,7 @@ fn begin_logs(shards: &mut [Shard], command: &Command) -> Reader {
         other => panic!("{other:?}"),
     });
     Reader {
-        merger: ChangeMerger::new(Cursor(ends.collect())),
+        merger: ChangeMerger::new(Cursor::new(ends.collect())),
         prefixes: None,
         pages: Vec::new(),
         events: Vec::new(),

@@ -31,7 +31,10 @@ use trandb_storage::{DiskFull, Fsync, Journal, Position, Reservation, StreamId};
 pub(crate) use self::tail::LogTail;
 pub use self::{
     clock::{DurableClock, OFFSET as CLOCK_PROPERTY},
-    recovery::{OpenedShards, open, open_directory, open_unconverted},
+    recovery::{
+        OpenedShards, PARTITIONS_PROPERTY, open, open_directory, open_unconverted,
+        stored_partitioning,
+    },
     snapshots::SnapshotTask,
 };
 use self::{record::Record, sync_waiters::SyncWaiters};

@@ -1,7 +1,7 @@
 //! The records of a shard's log. `docs/reference/formats.md` describes them.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::Key;
+use trandb_common::{Key, Partitioning};
 use trandb_engine::{Command, Shard};
 
 /// The format of the records. New kinds of records and commands keep it. A changed encoding of an
@@ -26,6 +26,8 @@ pub(super) enum Record<C = Command> {
     Command(C),
     /// A command for [`Shard::apply_without_outcome`].
     WithoutOutcome(C),
+    /// The database has these patterns. A release without partitions cannot read the record, and so refuses the data.
+    Partitioned(Partitioning),
 }
 
 /// The reason why a record cannot be replayed.
@@ -71,7 +73,7 @@ impl Record {
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Self::Command(command) | Self::WithoutOutcome(command) => command.key(),
-            Self::Opened { .. } => None,
+            Self::Opened { .. } | Self::Partitioned(_) => None,
         }
     }
 
@@ -96,7 +98,8 @@ impl Record {
             (Self::WithoutOutcome(command), Some(shard)) => {
                 let _ = shard.apply_without_outcome(command);
             }
-            (Self::Command(_) | Self::WithoutOutcome(_), None) => {
+            (Self::Partitioned(patterns), Some(shard)) => shard.set_partitioning(patterns.clone()),
+            (Self::Command(_) | Self::WithoutOutcome(_) | Self::Partitioned(_), None) => {
                 return Err(InvalidRecord::Malformed);
             }
         }

@@ -13,7 +13,9 @@ use std::{
 
 use anyhow::Context as _;
 use tracing::info;
-use trandb_engine::{Command, LogTime, Shard, SnapshotRestorer};
+use trandb_common::Partitioning;
+use trandb_database::shards::founding_layout;
+use trandb_engine::{Command, Layout, LogTime, Shard, SnapshotRestorer};
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalOptions, Position, Recovery, SnapshotReader, StreamId,
 };
@@ -23,11 +25,14 @@ use super::{DurableClock, ShardLog, record::Record};
 /// The property of a data directory that holds the number of shards.
 const SHARDS: &str = DataDir::SINGLE_SERVER_PROPERTY;
 
+/// The property of a single server's directory that holds the patterns of its partitions, if it has any.
+pub const PARTITIONS_PROPERTY: &str = "partitions";
+
 /// The shards of a data directory.
 pub struct OpenedShards {
     /// All shards. Their next versions are above all that were ever used.
     pub(crate) shards: Vec<Shard>,
-    pub(crate) count: NonZeroU16,
+    pub(crate) layout: Layout,
     /// The log of their next commands.
     pub(crate) log: ShardLog,
 }
@@ -62,7 +67,7 @@ impl OpenedShards {
 
 /// Loads the shards of a data directory. Blocks for the disk.
 ///
-/// A new directory gets `count` shards; an existing one keeps its number. `epoch` comes from
+/// A new directory gets `layout`; an existing one keeps its own. `epoch` comes from
 /// [`new_epoch`](trandb_database::clock::new_epoch). `outcome_bytes` returns the budget for outcomes of each
 /// shard, given their number.
 ///
@@ -72,7 +77,7 @@ impl OpenedShards {
 pub fn open(
     directory: &DataDir,
     fsync: Fsync,
-    count: NonZeroU16,
+    layout: impl Into<Layout>,
     epoch: u64,
     outcome_bytes: impl FnOnce(NonZeroU16) -> u64,
 ) -> anyhow::Result<OpenedShards> {
@@ -80,7 +85,7 @@ pub fn open(
         fsync,
         ..JournalOptions::default()
     };
-    open_directory(directory, options, count, epoch, outcome_bytes)
+    open_directory(directory, options, layout, epoch, outcome_bytes)
 }
 
 /// Like [`open`], with any options.
@@ -91,7 +96,7 @@ pub fn open(
 pub fn open_directory(
     directory: &DataDir,
     options: JournalOptions,
-    count: NonZeroU16,
+    layout: impl Into<Layout>,
     epoch: u64,
     outcome_bytes: impl FnOnce(NonZeroU16) -> u64,
 ) -> anyhow::Result<OpenedShards> {
@@ -100,7 +105,9 @@ pub fn open_directory(
         "{} belongs to a cluster node: start it with its --name and --peers, or choose an empty directory",
         directory.path()
     );
-    let count = shard_count(directory, count)?;
+    let layout = layout.into();
+    let count = shard_count(directory, layout)?;
+    stored_partitioning(directory, layout.partitioning())?;
     let streams = Streams {
         count,
         skips_others: false,
@@ -158,6 +165,7 @@ fn open_streams(
     let (fsync, segment_bytes) = (options.fsync, options.segment_bytes);
     let (journal, recovery) = Journal::open(directory, options)?;
     let mut shards = load(recovery, streams)?;
+    let partitioning = stored_partitioning(directory, &Partitioning::NONE)?;
     let mut record = Vec::new();
     for (stream, shard) in (0..).map(StreamId).zip(&mut shards) {
         let opened: Record = Record::Opened {
@@ -165,15 +173,19 @@ fn open_streams(
             counter: first_counter(epoch, shard.as_ref()),
             outcome_bytes,
         };
-        opened.encode(&mut record);
-        opened.replay(shard)?;
-        journal.append(stream, &record);
+        let partitioned =
+            (!partitioning.is_empty()).then(|| Record::Partitioned(partitioning.clone()));
+        for first in [opened].into_iter().chain(partitioned) {
+            first.encode(&mut record);
+            first.replay(shard)?;
+            journal.append(stream, &record);
+        }
     }
     // Whatever the policy: otherwise a crash could make the next process use the same versions.
     journal.sync_first_records()?;
     Ok(OpenedShards {
         shards: shards.into_iter().flatten().collect(),
-        count: streams.count,
+        layout: founding_layout(streams.count, &partitioning),
         log: ShardLog::new(Arc::new(journal), fsync, segment_bytes),
     })
 }
@@ -191,11 +203,42 @@ fn first_counter(epoch: u64, shard: Option<&Shard>) -> u64 {
     shard.map_or(0, |shard| time.max(shard.counter().saturating_add(GAP)))
 }
 
-/// Returns the number of shards that the directory has. A new directory gets `count`.
-fn shard_count(directory: &DataDir, count: NonZeroU16) -> anyhow::Result<NonZeroU16> {
+/// Returns the patterns of a single server's directory.
+///
+/// # Errors
+///
+/// Fails if `requested` has patterns, and they differ.
+pub fn stored_partitioning(
+    directory: &DataDir,
+    requested: &Partitioning,
+) -> anyhow::Result<Partitioning> {
+    let (path, text) = (directory.path(), directory.property(PARTITIONS_PROPERTY));
+    let stored: Partitioning = text
+        .as_deref()
+        .unwrap_or_default()
+        .parse()
+        .with_context(|| format!("the line `{PARTITIONS_PROPERTY}` of {path}/FORMAT is invalid"))?;
+    anyhow::ensure!(
+        requested.is_empty() || *requested == stored,
+        "{path} has {}, which cannot change: omit --partition, or move the data into an empty directory with \
+         `trandb backup` and `trandb restore`",
+        text.map_or("no partitions".to_owned(), |it| format!(
+            "the partitions `{it}`"
+        ))
+    );
+    Ok(stored)
+}
+
+/// Returns the number of shards that the directory has. A new directory gets `layout`.
+fn shard_count(directory: &DataDir, layout: Layout) -> anyhow::Result<NonZeroU16> {
+    let count = layout.count();
     let Some(stored) = directory.property(SHARDS) else {
+        let patterns = Some(layout.partitioning().to_string()).filter(|text| !text.is_empty());
         directory
-            .set_property(SHARDS, &count.to_string())
+            .change_properties(&[
+                (SHARDS, Some(&count.to_string())),
+                (PARTITIONS_PROPERTY, patterns.as_deref()),
+            ])
             .context("cannot write to the data directory")?;
         return Ok(count);
     };

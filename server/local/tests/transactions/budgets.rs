@@ -178,7 +178,7 @@ impl Hook<LocalShards> for ReplyBytes {
 async fn page_of_large_values_moves_its_own_size_from_any_number_of_shards() {
     const VALUE_BYTES: usize = VALUE_BYTES_MAX / 4;
     for (shards, limit) in [(4, 1), (40, 1), (4, 1_000), (40, 1_000)] {
-        let count = shards.try_into().expect("not 0");
+        let count = std::num::NonZeroU16::new(shards).expect("not 0");
         let local = LocalShards::new(count, 1, Arc::new(MemoryBudget::new(1 << 30)));
         let shards = Hooked::new(local, ReplyBytes::default());
         let database = Database::new(shards, TransactionContext::new(1, 0));

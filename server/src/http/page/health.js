@@ -4,6 +4,9 @@
 const FULL_SHARE = 0.9;
 const LAG_ENTRIES_MAX = 10_000;
 const CERTIFICATE_DAYS_MIN = 14;
+// `trandb doctor` has the same rule for uneven shards.
+const UNEVEN_FACTOR = 3;
+const UNEVEN_BYTES_MIN = 64 * 2 ** 20;
 
 /** Returns the replicas and the state of a Raft group. */
 function replicationOf(group, cluster) {
@@ -92,6 +95,13 @@ function* clusterFindings(cluster, shards) {
   const doubtful = shards.filter(({ inDoubt }) => inDoubt > 0);
   if (doubtful.length > 0) {
     yield finding("problem", `${about(doubtful, "has", "have")} transactions in doubt.`, "They are resolved when their shards are available again.");
+  }
+  const sizes = cluster.partitions && !cluster.shard_bytes?.includes(null) ? cluster.shard_bytes ?? [] : [];
+  const largest = Math.max(0, ...sizes);
+  const othersMean = (sizes.reduce((sum, bytes) => sum + bytes, 0) - largest) / (sizes.length - 1);
+  if (largest >= UNEVEN_BYTES_MIN && largest > UNEVEN_FACTOR * othersMean) {
+    const sentence = `Shard ${sizes.indexOf(largest)} holds ${formatBytes(largest)}, and the others ${formatBytes(othersMean)} on average.`;
+    yield finding("warning", sentence, "No doubling divides a partition. Check that its nodes have the memory for it.");
   }
   const map = cluster.groups.find(({ shard }) => shard === null);
   if (map?.leader === null) {

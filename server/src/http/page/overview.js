@@ -35,7 +35,8 @@ function showShards(cluster, shards) {
   const loadMax = Math.max(1, ...shown.map(({ reads, writes }) => reads + writes));
   const extent = shown.length < shards.length ? `the first ${shown.length} of ${shards.length}; ` : "";
   const sources = cluster.clustered ? ": reads through this node, writes through all" : "";
-  update("shards-note", [element("span", {}, `${extent}bars compare the load${sources}`)]);
+  const patterns = cluster.partitions ? `partitions ${cluster.partitions.map(visible).join(" ")}; ` : "";
+  update("shards-note", [element("span", {}, `${patterns}${extent}bars compare the load${sources}`)]);
   byId("shards").classList.toggle("compact", !cluster.clustered);
   update("shards", shown.map((shard) => shardTile(shard, loadMax)));
 }

@@ -317,8 +317,12 @@ fn summary(overview: &ClusterOverview) -> String {
     let resharding = unreached_target(overview).map_or_else(String::new, |target| {
         format!("\nresharding: {} of {target} shards", shard_count(status))
     });
+    let partitions = match &overview.partitions[..] {
+        [] => String::new(),
+        patterns => format!("\npartitions: {}", escape::message(&patterns.join(" "))),
+    };
     format!(
-        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{resharding}",
+        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{partitions}{resharding}",
         escape::message(cluster),
         status.members.len(),
         status.groups.len(),

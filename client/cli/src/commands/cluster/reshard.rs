@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use trandb_client::cluster::ClusterOverview;
-use trandb_common::{ErrorCode, limits::SHARDS_MAX};
+use trandb_common::{ErrorCode, Partitioning, limits::SHARDS_MAX};
 
 use super::{done, shard_count, unreached_target};
 use crate::{
@@ -28,6 +28,11 @@ pub(crate) struct Reshard {
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     count: u16,
 
+    /// Keep the keys with the same matching prefix in one shard, such as 'tenant/*/'. Repeat the flag, or separate the
+    /// patterns by commas. Only the first doubling of a single shard can choose them
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    partition: Vec<String>,
+
     /// Longest wait for the shards to split
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "1h")]
     wait: Duration,
@@ -41,21 +46,37 @@ pub(crate) struct Reshard {
 pub(crate) async fn reshard(context: &Context, options: &Reshard) -> Result<(), Failure> {
     let Reshard {
         count,
+        ref partition,
         wait,
         detach,
     } = *options;
+    let partitioning = Partitioning::new(partition)
+        .map_err(|error| Failure::new(Exit::Refused, format!("--partition: {error}")))?;
     let (began, client, target) = (Instant::now(), &context.client, usize::from(count));
     let finished = format!("the cluster has {count} shards");
     let before = client.cluster_overview().await?;
+    let has_the_patterns = partitioning.is_empty() || partitioning.patterns() == before.partitions;
     // A deployment repeats the command, also before the upgrade of a cluster that could not split its shards.
-    if before.target_shards.is_none() && shard_count(&before.report.status) == target {
+    if has_the_patterns
+        && before.target_shards.is_none()
+        && shard_count(&before.report.status) == target
+    {
         return done(context, &finished);
     }
-    if let Err(error) = client.reshard(count).await {
-        if error.code() == Some(ErrorCode::ClusterConflict.as_str()) && has_passed(&before, count) {
+    if let Err(error) = client.reshard_with(count, &partitioning).await {
+        if error.code() == Some(ErrorCode::ClusterConflict.as_str())
+            && has_the_patterns
+            && has_passed(&before, count)
+        {
             return done(context, &nothing_to_split(&before));
         }
         return Err(error.into());
+    }
+    if count == 1 && !has_the_patterns {
+        return done(
+            context,
+            "nothing was changed: one shard needs no patterns, so name them again when you double it",
+        );
     }
     if detach {
         return done(

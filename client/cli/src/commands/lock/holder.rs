@@ -85,7 +85,7 @@ impl Holder<'_> {
     async fn open_session(&self) -> Result<Session, Error> {
         self.context
             .client
-            .open_session(self.terms.ttl.into())
+            .open_session_in(self.name.as_str(), self.terms.ttl.into())
             .await
     }
 

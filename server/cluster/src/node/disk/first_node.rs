@@ -51,7 +51,7 @@ impl FirstNode<'_> {
             ),
             info: self.0.info.clone(),
         };
-        let plan = BootstrapPlan::new(self.0.cluster, vec![me.clone()]);
+        let plan = BootstrapPlan::new(self.0.cluster.clone(), vec![me.clone()]);
         let commitment = Commitment {
             me,
             plan: plan.expect("it has a member"),

@@ -1,8 +1,8 @@
 //! Loads a node from its data directory.
 
-use std::{num::NonZeroU16, sync::Arc};
+use std::sync::Arc;
 
-use trandb_engine::ShardId;
+use trandb_engine::{Layout, ShardId};
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
 
 use super::{
@@ -146,10 +146,10 @@ impl StoredNode {
         })
     }
 
-    /// The founding number of shards of the node's cluster; `None` until it has one.
-    pub fn shard_count(&self) -> Option<NonZeroU16> {
+    /// The founding layout of the node's cluster; `None` until it has one.
+    pub fn founding_layout(&self) -> Option<Layout> {
         let commitment = self.commitment.as_ref()?;
-        commitment.node.map(|_| commitment.plan.config.shards)
+        commitment.node.map(|_| commitment.plan.config.layout())
     }
 
     /// The journal. The process must end when it [fails](Journal::failed).

@@ -37,6 +37,8 @@ fn healthy() -> NodeStatus {
         ready: true,
     };
     NodeStatus {
+        partitioning: trandb_common::Partitioning::NONE,
+        shard_bytes: Vec::new(),
         target_shards: std::num::NonZeroU16::MIN,
         replicas: std::num::NonZeroU8::MIN,
         me: MemberId {

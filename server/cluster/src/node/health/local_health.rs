@@ -70,16 +70,22 @@ impl LocalHealth {
                 voters: membership.voters.clone(),
             })
         });
+        let leads: Vec<_> = leads.collect();
+        let shard_bytes = leads
+            .iter()
+            .map(|led| (led.shard, groups.replica_bytes(led.shard)))
+            .collect();
         HealthReport {
             node: groups.node,
             map_revision: groups.map(ClusterMap::revision),
             disk: self.disk(),
             is_memory_full: self.memory.usage().is_full(),
-            leads: leads.collect(),
+            leads,
             declined: self.incoming.declined(),
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),
+                shard_bytes,
                 suspects: self.suspects.borrow().clone(),
                 failed_copy: groups.shards().find_map(|(shard, slot)| {
                     Some((shard, slot.current_replica()?.receive_failure()?))

@@ -108,6 +108,12 @@ impl PeerHealth {
         self.leaders.get(&shard)
     }
 
+    /// The memory that a replica of `shard` takes, in bytes, if another node leads it and has reported that.
+    pub(crate) fn shard_bytes(&self, shard: ShardId) -> Option<u64> {
+        let report = self.reports.get(&self.leader(shard)?.node)?;
+        report.obstacles.shard_bytes.get(&shard).copied()
+    }
+
     /// The nodes that should not lead: suspects, and those whose disks were bad lately.
     pub(crate) fn unfit(&self) -> BTreeSet<NodeId> {
         let on_probation = self.probations.keys();

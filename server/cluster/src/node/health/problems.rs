@@ -91,6 +91,9 @@ impl ProblemKind {
             Self::ReshardingStalled(SplitObstacle::AbortsFull) => {
                 "Each abort expires after ten minutes. Wait for that, and stop clients that abort many transactions."
             }
+            Self::ReshardingStalled(SplitObstacle::OutcomesFull) => {
+                "These outcomes expire ten minutes after the first split. Wait for that."
+            }
             Self::ReshardingStalled(SplitObstacle::Locked(_)) => {
                 "Look for transactions in doubt with `trandb doctor`, or lower the load."
             }
@@ -143,7 +146,8 @@ impl fmt::Display for ProblemKind {
                     SplitObstacle::AbortsFull => {
                         f.write_str("the budget for aborts by id has no room for another shard")
                     }
-                    SplitObstacle::Locked(shard) => {
+                    SplitObstacle::OutcomesFull => f.write_str("the outcomes from before the partitions do not fit into their budget once more"),
+SplitObstacle::Locked(shard) => {
                         write!(f, "keys of shard {shard} stay locked or busy")
                     }
                 }

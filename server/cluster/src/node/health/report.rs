@@ -18,6 +18,8 @@ impl NodeStatus {
         });
         overview.replicas = Some(self.replicas.get());
         overview.target_shards = Some(self.target_shards.get());
+        overview.partitions = self.partitioning.patterns().to_vec();
+        overview.shard_bytes.clone_from(&self.shard_bytes);
         let departing = self.departing.iter();
         overview.removed = departing.map(|node| member_status(self, node)).collect();
         let problems = self.problems.iter().map(|NodeProblem { member, kind }| {

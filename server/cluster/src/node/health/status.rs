@@ -10,6 +10,7 @@ use std::{
 };
 
 use tokio::sync::watch;
+use trandb_common::Partitioning;
 use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::ShardId;
 
@@ -40,6 +41,10 @@ pub struct NodeStatus {
     pub replicas: NonZeroU8,
     /// The number of shards that splits are to reach.
     pub target_shards: NonZeroU16,
+    /// The patterns of the partitions.
+    pub partitioning: Partitioning,
+    /// The memory of each shard at its leader, in bytes.
+    pub shard_bytes: Vec<Option<u64>>,
     /// All members, ordered by name.
     pub members: Vec<MemberStatus>,
     /// The removed nodes that may still vote, lead and hold data.
@@ -141,12 +146,25 @@ impl StatusReporter {
             && self.has_caught_up.load(Ordering::Relaxed)
             && has_children
             && self.is_ready(&groups);
+        let bytes = |shard| {
+            own.obstacles
+                .shard_bytes
+                .get(&shard)
+                .copied()
+                .or_else(|| peers.shard_bytes(shard))
+        };
         self.groups.map(|map| NodeStatus {
             me: self.me,
             map_version: map.version(),
             protocol: map.protocol(),
             replicas: map.replicas(),
             target_shards: map.target_shard_count(),
+            partitioning: map.partitioning().clone(),
+            shard_bytes: groups
+                .iter()
+                .filter_map(|group| group.shard)
+                .map(bytes)
+                .collect(),
             members: member_statuses(map, &peers.suspects),
             departing: departing_statuses(map, &peers.suspects),
             problems: find_problems(map, &peers, &own, &groups),

@@ -12,9 +12,10 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
+use trandb_common::Partitioning;
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{OBSTACLES, REPLICA_CHANGES, SPLITS},
+    protocol::{OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
 };
 use trandb_engine::ShardId;
 
@@ -97,9 +98,17 @@ impl Admin {
     pub(crate) async fn reshard(
         &self,
         count: NonZeroU16,
+        partitioning: Partitioning,
         deadline: Instant,
     ) -> Result<(), AdminError> {
         let (version, present) = self.groups.map(|map| (map.protocol(), map.shard_count()));
+        if !partitioning.is_empty() {
+            if version < PARTITIONS {
+                return Err(AdminError::NeedsUpgrade(PARTITIONS));
+            }
+            let command = AdminCommand::ReshardPartitioned(count, partitioning);
+            return self.run_at_leader(&command, deadline).await;
+        }
         if version < SPLITS {
             return (count == present)
                 .then_some(())
@@ -110,11 +119,14 @@ impl Admin {
     }
 
     /// Sets the target of splits at the leader of the members group.
-    async fn set_shard_target(&self, count: NonZeroU16) -> AdminReply {
+    async fn set_shard_target(&self, count: NonZeroU16, partitioning: &Partitioning) -> AdminReply {
         let map = match newest_map(&self.groups).await {
             Ok(map) => map,
             Err(not_leader) => return not_leader,
         };
+        if !map.accepts_partitioning(partitioning) {
+            return AdminReply::Failed(AdminError::PartitionsFixed(map.partitioning().clone()));
+        }
         if !map.reachable_shard_counts().any(|it| it == count) {
             let reachable = map.reachable_shard_counts().collect();
             return AdminReply::Failed(AdminError::UnreachableShardCount(reachable));
@@ -126,6 +138,11 @@ impl Admin {
             return AdminReply::Failed(error);
         }
         let change = match self.absent_members().await {
+            absent if !partitioning.is_empty() => MapCommand::ReshardPartitioned(
+                count,
+                absent.unwrap_or_default(),
+                partitioning.clone(),
+            ),
             Some(absent) => MapCommand::ReshardWithout(count, absent),
             None => MapCommand::Reshard(count),
         };
@@ -133,8 +150,13 @@ impl Admin {
     }
 
     /// Records the number of shards at the leader of the members group.
-    async fn record_shards(&self, count: NonZeroU16) -> AdminReply {
+    async fn record_shards(&self, count: NonZeroU16, partitioning: &Partitioning) -> AdminReply {
         let change = match self.absent_members().await {
+            absent if !partitioning.is_empty() => MapCommand::RecordPartitionedShards(
+                count,
+                absent.unwrap_or_default(),
+                partitioning.clone(),
+            ),
             Some(absent) => MapCommand::RecordShardsWithout(count, absent),
             None => MapCommand::RecordShards(count),
         };
@@ -232,8 +254,18 @@ impl Admin {
             AdminCommand::SetReplicas(replicas) => {
                 change_map(groups, MapCommand::SetReplicas(*replicas)).await
             }
-            AdminCommand::Reshard(count) => self.set_shard_target(*count).await,
-            AdminCommand::RecordShards(count) => self.record_shards(*count).await,
+            AdminCommand::Reshard(count) => {
+                self.set_shard_target(*count, &Partitioning::NONE).await
+            }
+            AdminCommand::RecordShards(count) => {
+                self.record_shards(*count, &Partitioning::NONE).await
+            }
+            AdminCommand::ReshardPartitioned(count, patterns) => {
+                self.set_shard_target(*count, patterns).await
+            }
+            AdminCommand::RecordPartitionedShards(count, patterns) => {
+                self.record_shards(*count, patterns).await
+            }
             AdminCommand::RecoverShard {
                 shard,
                 epoch,

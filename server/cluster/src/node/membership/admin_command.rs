@@ -3,6 +3,7 @@
 use std::num::{NonZeroU8, NonZeroU16};
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Partitioning;
 use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
 
@@ -31,6 +32,10 @@ pub(crate) enum AdminCommand {
     Reshard(NonZeroU16),
     /// Records that splits have led to this number of shards. The leader of a parent sends it.
     RecordShards(NonZeroU16),
+    /// Like [`Reshard`](Self::Reshard), with the patterns of partitions.
+    ReshardPartitioned(NonZeroU16, Partitioning),
+    /// Like [`RecordShards`](Self::RecordShards), for splits by these patterns.
+    RecordPartitionedShards(NonZeroU16, Partitioning),
 }
 
 /// The response to an [`AdminCommand`].

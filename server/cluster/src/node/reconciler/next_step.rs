@@ -286,6 +286,7 @@ mod tests {
             cluster: ClusterId(1),
             config: ClusterConfig {
                 shards: NonZeroU16::MIN,
+                partitioning: trandb_common::Partitioning::NONE,
                 replicas: NonZeroU8::new(5).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1,

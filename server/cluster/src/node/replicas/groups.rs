@@ -160,7 +160,8 @@ impl Groups {
             }
             self.slot_count
                 .fetch_max(map.placed_shards().len(), Ordering::Release);
-            self.layout.learn(map.shard_count().get());
+            self.layout
+                .learn(map.shard_count().get(), map.partitioning());
         });
         let eviction = self.eviction();
         let was_evicted = self.evicted.swap(eviction.is_some(), Ordering::Relaxed);

@@ -48,7 +48,8 @@ pub(crate) struct ReplicaRestorer {
 impl StateLifecycle<Replica> for ClusterConfig {
     fn empty(&self, epoch: Epoch) -> Replica {
         let versions = self.version_epoch_at(epoch);
-        let shard = Shard::with_outcome_budget(versions, self.outcome_bytes).with_fingerprint();
+        let mut shard = Shard::with_outcome_budget(versions, self.outcome_bytes).with_fingerprint();
+        shard.set_partitioning(self.partitioning.clone());
         Replica {
             shard,
             steady_clock: SteadyClock::new(),
@@ -84,7 +85,9 @@ impl Replica {
     /// Tells the node of the shard's splits, before any request can see their effect.
     fn announce_share(&self) {
         if let (Some(share), Some(context)) = (self.shard.share(), &self.context) {
-            context.layout.learn(share.proven_count());
+            context
+                .layout
+                .learn(share.proven_count(), self.shard.partitioning());
         }
     }
 
@@ -303,6 +306,7 @@ mod tests {
     fn replica(memory: &Arc<LocalMemory>) -> Replica {
         let config = ClusterConfig {
             shards: NonZeroU16::new(2).expect("not zero"),
+            partitioning: trandb_common::Partitioning::NONE,
             replicas: NonZeroU8::MIN,
             version_epoch: 1,
             outcome_bytes: 1_000_000,
@@ -310,7 +314,7 @@ mod tests {
         };
         let mut replica = config.empty(Epoch::FIRST);
         replica.attach(
-            Arc::new(KnownLayout::new(config.shards)),
+            Arc::new(KnownLayout::new(config.layout())),
             Arc::clone(memory),
         );
         replica

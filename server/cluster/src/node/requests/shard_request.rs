@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey};
+use trandb_common::{
+    Key, Partitioning, TransactionId, Value, limits::LIST_LIMIT_MAX, wire::ListedKey,
+};
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Query, QueryReply, ReadReply,
-    Reply, SessionQuery, Shard, SplitCommand, TransactionStatus, Unresolved, Unsettled, ViewRead,
-    ViewStep,
+    Reply, SessionQuery, SessionStep, Shard, SplitCommand, TransactionStatus, Unresolved,
+    Unsettled, ViewRead, ViewStep,
 };
 
 use crate::{
@@ -114,6 +116,8 @@ pub(crate) enum ShardResponse {
     TurnedAway,
     /// Another response on its way between nodes, with the number of shards that its sender knows of.
     AfterSplits(u16, Box<ShardResponse>),
+    /// The same with the patterns of the splits, if the cluster's plan lacks them.
+    AfterPartitionedSplits(u16, Partitioning, Box<ShardResponse>),
 }
 
 impl ShardRequest {
@@ -194,6 +198,7 @@ impl ShardRequest {
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(crate) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
+            _ if self.needs_partitions() => Some(protocol::PARTITIONS),
             Self::Execute(Command::Accounted(..) | Command::Noted(..))
             | Self::ExecuteGated {
                 command: Command::Noted(..),
@@ -295,6 +300,20 @@ impl ShardRequest {
         }
     }
 
+    fn needs_partitions(&self) -> bool {
+        match self {
+            Self::Execute(Command::Split(step)) => matches!(**step, SplitCommand::Partitioned(..)),
+            Self::Execute(Command::Session(session)) => {
+                matches!(session.step, SessionStep::OpenLocal(_))
+            }
+            Self::Query(query) => matches!(
+                **query,
+                Query::OwnChanges { .. } | Query::Sessions(SessionQuery::IsLocal(_))
+            ),
+            _ => false,
+        }
+    }
+
     /// The keys of a listing or a count, which leave out the keys that are due.
     pub(crate) fn range(&self) -> Option<&ListQuery> {
         match self {
@@ -318,6 +337,14 @@ impl ShardResponse {
     /// Adds the splits that this node knows of, for another node.
     pub(crate) fn with_layout(self, known: &KnownLayout) -> Self {
         let layout = known.get();
+        if layout.partitioning() != known.founding().partitioning() {
+            let partitioning = layout.partitioning().clone();
+            return Self::AfterPartitionedSplits(
+                layout.count().get(),
+                partitioning,
+                Box::new(self),
+            );
+        }
         if layout.has_split() {
             return Self::AfterSplits(layout.count().get(), Box::new(self));
         }
@@ -326,11 +353,17 @@ impl ShardResponse {
 
     /// Learns of the splits that the response of another node tells, and returns it without them.
     pub(crate) fn without_layout(self, known: &KnownLayout) -> Self {
-        let Self::AfterSplits(count, response) = self else {
-            return self;
-        };
-        known.learn(count);
-        *response
+        match self {
+            Self::AfterSplits(count, response) => {
+                known.learn(count, known.founding().partitioning());
+                *response
+            }
+            Self::AfterPartitionedSplits(count, partitioning, response) => {
+                known.learn(count, &partitioning);
+                *response
+            }
+            response => response,
+        }
     }
 
     /// Whether the sender is about to wait for the release of a lock.
@@ -361,7 +394,8 @@ impl ShardResponse {
             | Self::Read(_)
             | Self::ReadBatch(_)
             | Self::TurnedAway
-            | Self::AfterSplits(..) => {
+            | Self::AfterSplits(..)
+            | Self::AfterPartitionedSplits(..) => {
                 return None;
             }
             Self::Query(reply) => reply,
@@ -469,5 +503,24 @@ impl From<ReadError> for RouteError {
             ReadError::Overloaded => Self::Failed(RequestError::Overloaded),
             ReadError::Stopped => Self::Failed(RequestError::Unavailable),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use super::*;
+    use crate::codec::{decode, encode};
+
+    #[test]
+    fn response_tells_a_split_together_with_its_patterns() {
+        let [sender, receiver] = [(); 2].map(|()| KnownLayout::new(NonZeroU16::MIN.into()));
+        sender.learn(2, &"t/*/".parse().expect("legal"));
+        let sent = encode(&ShardResponse::TurnedAway.with_layout(&sender));
+        decode::<ShardResponse>(&sent)
+            .expect("a response")
+            .without_layout(&receiver);
+        assert_eq!(receiver.get(), sender.get());
     }
 }

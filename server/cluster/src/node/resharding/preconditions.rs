@@ -50,7 +50,15 @@ impl Resharder {
         if !memory.has_room_for_aborts(aborts, layout.count().saturating_add(1)) {
             return Err(SplitObstacle::AbortsFull);
         }
-        Ok(self.groups.layout.get() == layout)
+        // It also gets each outcome from before the partitions. After the first split these only expire.
+        let outcomes = parent.read_with(|replica| replica.shard().unpartitioned_outcome_bytes());
+        if layout.has_split()
+            && outcomes > 0
+            && memory.used.outcomes + outcomes > memory.outcomes_max() / 2
+        {
+            return Err(SplitObstacle::OutcomesFull);
+        }
+        Ok(self.groups.layout.get().count() == layout.count())
     }
 
     /// Whether the moving keys will have as many copies in `child` as they have now, or as they should have. A child

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
+use trandb_common::Partitioning;
 use trandb_database::shards::outcome_bytes;
 use trandb_engine::{AttemptId, Command, Forget, Reply, Split, SplitCommand, SplitPage};
 
@@ -54,6 +55,7 @@ struct Run<'a> {
     resharder: &'a Resharder,
     parent: RaftGroup<Replica>,
     split: Split,
+    partitioning: Partitioning,
     attempt: AttemptId,
     /// The page that the child has not confirmed.
     pending: Option<SplitPage>,
@@ -62,14 +64,15 @@ struct Run<'a> {
 impl Resharder {
     pub(super) async fn split_shards(&self) {
         while self.next_round(POLL_INTERVAL).await {
-            let next = self
-                .groups
-                .map(|map| map.next_child().map(|_| map.layout()));
-            let led = next.and_then(|layout| {
-                let parent = self.groups.replica(layout.next_split().parent.shard);
-                Some((layout, parent.filter(RaftGroup::is_leader)?))
+            let next = self.groups.map(|map| {
+                map.next_child()
+                    .map(|_| (map.layout(), map.partitioning().clone()))
             });
-            let Some((layout, parent)) = led else {
+            let led = next.and_then(|(layout, partitioning)| {
+                let parent = self.groups.replica(layout.next_split().parent.shard);
+                Some((layout, partitioning, parent.filter(RaftGroup::is_leader)?))
+            });
+            let Some((layout, partitioning, parent)) = led else {
                 self.standstill().end();
                 continue;
             };
@@ -79,6 +82,7 @@ impl Resharder {
                         resharder: self,
                         parent,
                         split: layout.next_split(),
+                        partitioning,
                         attempt: AttemptId((self.random)()),
                         pending: None,
                     };
@@ -162,16 +166,17 @@ impl Run<'_> {
             .usage()
             .limit;
         let outcome_budget = outcome_bytes(memory_limit, split.child.modulus);
-        self.step(SplitCommand::Begin {
+        let begin = SplitCommand::Begin {
             attempt,
             split,
             outcome_budget,
-        })
-        .await?;
+        };
+        self.step(begin.partitioned(&self.partitioning)).await?;
         let run = self
             .parent
             .update_local_state(|replica| replica.shard_mut().begin_copy(attempt));
-        let clear = SplitCommand::Clear(run.flatten().ok_or(Stop::Interrupted)?);
+        let clear = SplitCommand::Clear(run.flatten().ok_or(Stop::Interrupted)?)
+            .partitioned(&self.partitioning);
         loop {
             let began = Instant::now();
             if self.send_patiently(clear.clone()).await? == Reply::Ack {

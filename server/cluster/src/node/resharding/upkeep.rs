@@ -34,7 +34,10 @@ impl Resharder {
         let is_responsible =
             || self.router.is_leader_of(parent) || self.groups.members_group().is_leader();
         if self.groups.map(ClusterMap::shard_count) < layout.count() && is_responsible() {
-            let command = AdminCommand::RecordShards(layout.count());
+            let command = match layout.partitioning() {
+                patterns if patterns.is_empty() => AdminCommand::RecordShards(layout.count()),
+                patterns => AdminCommand::RecordPartitionedShards(layout.count(), patterns.clone()),
+            };
             // After an error the next round tries again. The shards must not wait long for their upkeep.
             let _ = self
                 .admin
@@ -63,8 +66,8 @@ impl Resharder {
         let began = Instant::now();
         let deadline = began + COMMAND_TIMEOUT;
         if !is_confirmed {
-            self.propose(group, SplitCommand::Confirm(share), deadline)
-                .await;
+            let confirm = SplitCommand::Confirm(share).partitioned(layout.partitioning());
+            self.propose(group, confirm, deadline).await;
         } else if has_leftovers {
             let sweep = SplitCommand::Sweep {
                 now: self.admin.local_shards.clock.now(),

@@ -17,7 +17,7 @@ use tokio::{
     task::JoinHandle,
     time::{Instant, sleep},
 };
-use trandb_common::{Key, Value, wire::cluster as wire};
+use trandb_common::{Key, Partitioning, Value, wire::cluster as wire};
 use trandb_database::protocol::SUPPORTED;
 use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, VersionedValue};
 use trandb_storage::{DataDir, Fsync, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
@@ -130,6 +130,7 @@ impl Cluster {
             bootstrap_expect: founders,
             cluster: ClusterConfig {
                 shards: NonZeroU16::MIN,
+                partitioning: Partitioning::NONE,
                 replicas: NonZeroU8::new(3).expect("not 0"),
                 version_epoch: 1,
                 outcome_bytes: 1_000_000,

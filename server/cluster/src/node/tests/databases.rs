@@ -39,8 +39,8 @@ impl Cluster {
     /// The database of a node, without maintenance.
     pub(super) async fn database(&self, at: usize) -> NodeDatabase {
         static DATABASES: AtomicU64 = AtomicU64::new(1);
-        let (node, count) = (self.node(at), self.machines[at].config.cluster.shards);
-        let shards = ReplicatedShards::new(node.clone(), count);
+        let (node, layout) = (self.node(at), self.machines[at].config.cluster.layout());
+        let shards = ReplicatedShards::new(node.clone(), layout);
         assert_eq!(shards.open().await, Ok(true));
         let unique = DATABASES.fetch_add(1, Ordering::Relaxed);
         Database::new(shards, TransactionContext::with_clock(unique, node.clock()))

@@ -12,6 +12,7 @@ mod disks;
 mod members;
 mod moves;
 mod network;
+mod partitions;
 mod recovery;
 mod resharding;
 mod sessions;

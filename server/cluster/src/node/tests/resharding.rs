@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU16, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::{
-    Key, KeyRange, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
+    Key, KeyRange, Partitioning, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
 };
 use trandb_database::{
     protocol::{ProtocolVersion, SPLITS},
@@ -26,7 +26,11 @@ const KEYS: usize = 40;
 impl Cluster {
     pub(super) async fn reshard(&self, at: usize, count: u16) -> Result<(), AdminError> {
         self.node(at)
-            .reshard(NonZeroU16::new(count).expect("not 0"), after(5))
+            .reshard(
+                NonZeroU16::new(count).expect("not 0"),
+                Partitioning::NONE,
+                after(5),
+            )
             .await
     }
 

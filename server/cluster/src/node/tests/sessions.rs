@@ -43,7 +43,7 @@ impl Session {
         Self { id, keys, due }
     }
 
-    async fn join(database: &NodeDatabase, id: SessionId, keys: &[Key]) {
+    pub(super) async fn join(database: &NodeDatabase, id: SessionId, keys: &[Key]) {
         let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
         for (index, key) in keys.iter().enumerate() {
             let put = Mutation::put(key.clone(), value("held"), None);

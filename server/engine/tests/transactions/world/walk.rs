@@ -360,7 +360,7 @@ impl Walk {
                 let _ = session_step(&mut self.world, id, open);
                 self.sessions.push(id);
                 let request = Request {
-                    call: Call::OpenSession(2),
+                    call: Call::OpenSession(2, None),
                     token: None,
                 };
                 self.generator
