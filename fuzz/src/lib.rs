@@ -62,7 +62,7 @@ pub use self::{
 pub type FuzzTarget = fn(&[u8]);
 
 /// All functions by the names of their targets.
-pub const BODIES: [(&str, FuzzTarget); 20] = [
+pub const BODIES: [(&str, FuzzTarget); 21] = [
     ("changes_file", changes_file),
     ("client_answer", client_answer),
     ("configuration", configuration),

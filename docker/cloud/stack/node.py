@@ -163,6 +163,7 @@ def environment(settings: Settings, name: str, zone: str) -> dict[str, str]:
         "TRANDB_BOOTSTRAP_EXPECT": str(FOUNDERS),
         "TRANDB_REPLICAS": str(settings.replicas),
         **({"TRANDB_SHARDS": str(settings.shards)} if settings.shards else {}),
+        **({"TRANDB_PARTITION": ",".join(settings.partitions)} if settings.partitions else {}),
         "TRANDB_DATA_DIR": "/data",
         "TRANDB_FSYNC": settings.fsync,
         **secret_files.variables(secret_files.of_server(settings)),

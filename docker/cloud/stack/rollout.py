@@ -5,6 +5,7 @@ from aws_cdk import aws_iam as iam
 from aws_cdk import aws_ssm as ssm
 from constructs import Construct
 
+from .settings import PATTERN_CHARACTERS
 from .shared import Shared
 from .user_data import NODE_KEY
 
@@ -13,7 +14,7 @@ STEP_MINUTES = 14
 # The function can run these four commands on a host, and nothing else.
 COMMANDS = (
     "^(status|cluster replicas [3579] --yes --wait 1m|cluster shrink --wait 1m --keep [n0-9,]+"
-    "|cluster reshard [0-9]+ --(detach|wait 1m))$"
+    f"|cluster reshard [0-9]+( --partition='[*,{PATTERN_CHARACTERS}]+')? --(detach|wait 1m))$"
 )
 
 

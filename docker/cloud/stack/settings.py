@@ -26,6 +26,9 @@ GENERATIONS = {"x86_64": "6i", "arm64": "7g"}
 INCLUDED_IOPS = 3000
 THROUGHPUT_MAX = 1000
 URL_PORTS = {"http": 80, "https": 443}
+# Patterns pass through a shell, so they have fewer characters than a server allows.
+PATTERN_CHARACTERS = "A-Za-z0-9/:#_.=@-"
+PATTERNS_MAX = 16
 
 RANGES = {
     "nodes": (FOUNDERS, 15),
@@ -62,6 +65,7 @@ class Settings:
     nodes: int = 3
     replicas: int = 3
     shards: int = 0
+    partitions: list[str] = field(default_factory=list)
     cpus: int = 2
     memory_gib: int = 8
     architecture: str = "x86_64"
@@ -106,6 +110,12 @@ class Settings:
             require(getattr(self, key) in choices, f"{key} must be one of {choices}")
         for key, (pattern, description) in FORMATS.items():
             require(re.fullmatch(pattern, getattr(self, key)), f"{key} must be {description}")
+        require(len(self.partitions) <= PATTERNS_MAX, f"partitions has at most {PATTERNS_MAX} patterns")
+        for pattern in self.partitions:
+            require(
+                re.fullmatch(rf"(?=.{{1,64}}$)(\*?[{PATTERN_CHARACTERS}])+", pattern),
+                f"partitions has {pattern!r}: a pattern looks like tenant/*/, with up to 64 of *{PATTERN_CHARACTERS}",
+            )
         require(self.replicas <= self.nodes, f"{self.replicas} replicas need at least as many nodes")
         sizes = [self.cpus * gib for gib in FAMILIES]
         require(self.memory_gib in sizes, f"with {self.cpus} cpus, memory_gib must be one of {sizes}")

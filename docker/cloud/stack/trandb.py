@@ -39,8 +39,9 @@ class TranDb(Stack):
         for index in range(settings.nodes):
             previous = Node(self, shared, rollout, index, ami, after=previous).ready
 
+        partitions = {"Partitions": ",".join(settings.partitions)} if settings.partitions else {}
         shards = rollout.step(
-            self, "Shards", Host=f"n1.{settings.domain}", Shards=str(settings.shards), Fixed=first.ref
+            self, "Shards", Host=f"n1.{settings.domain}", Shards=str(settings.shards), Fixed=first.ref, **partitions
         )
         shards.node.add_dependency(previous)
 

@@ -145,6 +145,18 @@ def test_release_that_names_no_shards_keeps_them(first, shards):
     assert "TRANDB_SHARDS" not in json.dumps(installed["spec"])
 
 
+def test_nodes_and_hook_get_the_partitions():
+    release = Release()
+    with pytest.raises(HelmError, match="partitions"):
+        release.upgrade(shards=2, partitions=["t/*"])
+    with pytest.raises(HelmError, match="post-upgrade"):
+        release.upgrade("--timeout=1s", shards=2, partitions=["t/*/", "jobs/"])
+    (reshard,) = release.spec("job/trandb-reshard")["template"]["spec"]["containers"]
+    assert reshard["args"][-2:] == ["--partition=t/*/", "--partition=jobs/"]
+    (node,) = release.spec("statefulset/trandb")["template"]["spec"]["containers"]
+    assert {"name": "TRANDB_PARTITION", "value": "t/*/,jobs/"} in node["env"]
+
+
 def test_hook_doubles_the_shards_until_it_has_succeeded():
     release = Release()
     for _ in range(2):

@@ -123,6 +123,16 @@ def test_unnamed_shards_begin_at_one_and_keep_any_number(first, wanted, status):
     assert send("Update", "Fixed", {"Settings": {"shards": wanted}}, PhysicalResourceId=id)["Status"] == status
 
 
+def test_doubling_names_the_partitions(monkeypatch):
+    commands = []
+    monkeypatch.setattr(steps, "find_instance", lambda _: INSTANCE)
+    monkeypatch.setattr(steps, "trandb", lambda _instance, arguments, _deadline: commands.append(arguments))
+    send("Create", "Shards", {"Shards": "2", "Fixed": '{"shards": "0"}', "Partitions": "t/*/,jobs/"})
+    assert commands[0] == "cluster reshard 2 --partition='t/*/,jobs/' --detach"
+    assert all(re.match(COMMANDS, command) for command in commands)
+    assert not re.match(COMMANDS, "cluster reshard 2 --partition='a' 'b' --detach")
+
+
 def test_shards_double_but_stay_in_a_rollback(monkeypatch):
     commands = []
     monkeypatch.setattr(steps, "find_instance", lambda _: INSTANCE)

@@ -21,6 +21,7 @@ def shop() -> Synthesized:
         nodes=5,
         replicas=5,
         shards=6,
+        partitions=["t/*/", "jobs/"],
         ami=AMI,
         fsync="everysec",
         backup_every_hours=2,
@@ -52,6 +53,12 @@ def test_growth_changes_only_the_volumes() -> None:
 
 def test_shrink_keeps_all_named_nodes(shop: Synthesized) -> None:
     assert shop.one("Members")["Names"] == NODES
+
+
+def test_founders_and_doublings_get_the_partitions(shop: Synthesized) -> None:
+    assert shop.one("Shards")["Partitions"] == "t/*/,jobs/"
+    for task in shop.all("TaskDefinition"):
+        assert {"Name": "TRANDB_PARTITION", "Value": "t/*/,jobs/"} in task["ContainerDefinitions"][0]["Environment"]
 
 
 def test_waits_can_be_switched_off(shop: Synthesized) -> None:

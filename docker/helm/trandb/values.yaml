@@ -12,6 +12,9 @@ replicasPerShard: 3
 # With 0 a new cluster has one shard, and an existing one keeps its shards. More nodes than replicas need more shards.
 # They can only be doubled: 2, 4, 8 and so on. Upgrade with `--wait`, so that the pods are updated before the splits.
 shards: 0
+# Patterns such as tenant/*/: see docs/operating/partitions.md. They count at the installation, or at the first doubling
+# of a single shard, and never change afterwards.
+partitions: []
 
 # always, everysec or never: see docs/operating/durability.md.
 fsync: always

@@ -120,7 +120,7 @@ struct TwoShardDatabase {
 
 impl TwoShardDatabase {
     fn new(faults: ShardFaults) -> Self {
-        let shards = 2.try_into().expect("some");
+        let shards = NonZeroU16::new(2).expect("some");
         let local = LocalShards::new(shards, 1, Arc::new(MemoryBudget::new(1 << 30)));
         let trace = Trace::start();
         let rng = Rng::with_seed(1);

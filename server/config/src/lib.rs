@@ -24,11 +24,16 @@ use std::{
 
 use bytesize::ByteSize;
 use clap::{
-    Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, parser::ValueSource,
+    Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind,
+    parser::ValueSource,
 };
 use trandb_cluster::limits::LOG_COMPACT_AT_BYTES;
-use trandb_common::limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX};
-use trandb_engine::Shard;
+use trandb_common::{
+    Partitioning,
+    limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX},
+};
+use trandb_database::shards::founding_layout;
+use trandb_engine::{Layout, Shard};
 use trandb_http::connection;
 use trandb_telemetry::{logging::LogFormat, system};
 
@@ -108,7 +113,13 @@ impl CommandLine {
             Some(ValueSource::CommandLine) => ListenSource::Flag,
             _ => ListenSource::EnvOrDefault,
         };
-        Ok((Self::from_arg_matches(&matches)?, listen))
+        let line = Self::from_arg_matches(&matches)?;
+        if let Err(error) = Partitioning::new(&line.config.partition) {
+            return Err(
+                Self::command().error(ErrorKind::ValueValidation, format!("--partition: {error}"))
+            );
+        }
+        Ok((line, listen))
     }
 }
 
@@ -139,6 +150,16 @@ pub struct Config {
     /// Number of shards of a new database; a cluster keeps its own, and doubles them by `trandb cluster reshard` [default: 16; in a cluster 1, or enough to give each founder a replica]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
     pub shards: Option<NonZeroU16>,
+
+    /// Pattern of a new database, such as 'tenant/*/': keys with the same matching prefix share a shard. Repeat the
+    /// flag, or separate the patterns by commas
+    #[arg(
+        long,
+        env = "TRANDB_PARTITION",
+        value_name = "PATTERN",
+        value_delimiter = ','
+    )]
+    pub partition: Vec<String>,
 
     /// The settings of the data directory.
     #[command(flatten)]
@@ -260,6 +281,20 @@ impl Config {
             self.cluster.default_shards()
         };
         self.shards.unwrap_or(default)
+    }
+
+    /// Returns the patterns of a new database.
+    ///
+    /// # Panics
+    ///
+    /// They are invalid, which [`CommandLine::try_from_args`] refuses.
+    pub fn partitioning(&self) -> Partitioning {
+        Partitioning::new(&self.partition).expect("valid patterns")
+    }
+
+    /// Returns the layout of a new database.
+    pub fn layout(&self) -> Layout {
+        founding_layout(self.shards(), &self.partitioning())
     }
 }
 

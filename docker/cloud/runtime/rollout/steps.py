@@ -92,6 +92,8 @@ def must_reshard(event: Json) -> bool:
 def reshard(new: Json, deadline: float) -> None:
     """The alarms of the new shards follow this step. Splits that outlast it are no reason for a rollback."""
     command = f"cluster reshard {new['Shards']}"
+    if patterns := new.get("Partitions"):
+        command += f" --partition='{patterns}'"
     wait(lambda: trandb(find_instance(new), f"{command} --detach", deadline), deadline)
     with suppress(TimeoutError):
         wait(lambda: trandb(find_instance(new), f"{command} --wait 1m", deadline), deadline)

@@ -25,7 +25,7 @@ spec:
       containers:
         - name: reshard
           {{- include "trandb.command" . | nindent 10 }}
-          args: [cluster, reshard, {{ quote .Values.shards }}, --detach]
+          args: [cluster, reshard, {{ quote .Values.shards }}, --detach{{ range .Values.partitions }}, {{ print "--partition=" . | quote }}{{ end }}]
           volumeMounts:
             - {name: secrets, mountPath: /secrets, readOnly: true}
       volumes:

@@ -82,6 +82,10 @@ spec:
             - name: TRANDB_SHARDS
               value: {{ quote . }}
             {{- end }}
+            {{- with .Values.partitions }}
+            - name: TRANDB_PARTITION
+              value: {{ join "," . | quote }}
+            {{- end }}
             - name: TRANDB_DATA_DIR
               value: /data
             - name: TRANDB_FSYNC

@@ -42,6 +42,7 @@ fn host_at(addr: &str) -> usize {
 }
 
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "a test has few of them")]
 enum Message {
     Request {
         from: usize,

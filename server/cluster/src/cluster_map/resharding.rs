@@ -13,7 +13,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use trandb_engine::{Layout, ShardId};
+use trandb_engine::{Layout, ShardId, Slot};
 
 use super::{ClusterMap, MapReply, Placement};
 use crate::ids::{Epoch, NodeId};
@@ -27,7 +27,7 @@ pub(super) struct Resharding {
 }
 
 impl ClusterMap {
-    /// The shards whose splits the map has recorded.
+    /// The shards whose splits the map has recorded. It lacks the [patterns](Self::partitioning), and routes no key.
     pub fn layout(&self) -> Layout {
         let count = self.resharding.as_ref().map_or(0, |it| it.count.get());
         Layout::from(self.plan.config.shards).with_count(count)
@@ -75,16 +75,34 @@ impl ClusterMap {
 
     /// The part of all data that each member holds now, and the largest part on the way to `target` shards. A parent
     /// keeps its moving half until its child is complete.
-    pub fn data_parts(&self, target: NonZeroU16) -> BTreeMap<NodeId, (f64, f64)> {
+    ///
+    /// With the `sizes` of all shards the parts have their unit, and each split is taken to halve its parent. Otherwise the
+    /// keys are taken to be spread evenly.
+    pub fn data_parts(
+        &self,
+        target: NonZeroU16,
+        sizes: Option<&[f64]>,
+    ) -> BTreeMap<NodeId, (f64, f64)> {
+        let layout = self.layout();
+        // The size that all data would have if it were as dense as in the present ancestor of a shard.
+        let density = |shard: u16| {
+            let ancestor = layout.route_slot(Slot(shard));
+            let modulus = layout
+                .share(ancestor)
+                .map_or(layout.founding(), |it| it.modulus);
+            sizes.map_or(1.0, |sizes| {
+                sizes[usize::from(ancestor.0)] * f64::from(modulus.get())
+            })
+        };
         let mut parts: BTreeMap<_, _> = self
-            .held_parts(false)
+            .held_parts(false, density)
             .into_iter()
             .map(|(node, part)| (node, (part, part)))
             .collect();
         let mut map = self.clone();
         map.reshard(target, &BTreeSet::new());
         while let Some((child, _)) = map.next_child() {
-            for (node, part) in map.held_parts(true) {
+            for (node, part) in map.held_parts(true, density) {
                 let (_, peak) = parts.entry(node).or_default();
                 *peak = part.max(*peak);
             }
@@ -93,7 +111,11 @@ impl ClusterMap {
         parts
     }
 
-    fn held_parts(&self, with_next_child: bool) -> BTreeMap<NodeId, f64> {
+    fn held_parts(
+        &self,
+        with_next_child: bool,
+        density: impl Fn(u16) -> f64,
+    ) -> BTreeMap<NodeId, f64> {
         let layout = self.layout();
         let moduli = layout.shards().map(|shard| {
             layout
@@ -102,9 +124,9 @@ impl ClusterMap {
         });
         let moduli = moduli.chain(with_next_child.then(|| layout.next_split().child.modulus));
         let mut parts = BTreeMap::new();
-        for (placement, modulus) in self.shards.iter().zip(moduli) {
+        for ((placement, modulus), shard) in self.shards.iter().zip(moduli).zip(0..) {
             for node in &placement.voters {
-                *parts.entry(*node).or_default() += 1.0 / f64::from(modulus.get());
+                *parts.entry(*node).or_default() += density(shard) / f64::from(modulus.get());
             }
         }
         parts

@@ -55,6 +55,9 @@ pub(super) struct Finding {
 pub(super) struct Report {
     /// The nodes that have responded.
     examined: Vec<String>,
+    /// The patterns of the partitions.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) partitions: Vec<String>,
     /// Problems precede warnings.
     pub(super) findings: Vec<Finding>,
 }
@@ -63,6 +66,7 @@ impl Report {
     pub(super) fn new(examined: Vec<String>) -> Self {
         Self {
             examined,
+            partitions: Vec::new(),
             findings: Vec::new(),
         }
     }
@@ -116,6 +120,13 @@ impl fmt::Display for Report {
             }
             writeln!(f, "{}", escape::message(detail))?;
             writeln!(f, "         {}\n", check.remedy)?;
+        }
+        if !self.partitions.is_empty() {
+            writeln!(
+                f,
+                "partitions: {}",
+                escape::message(&self.partitions.join(" "))
+            )?;
         }
         writeln!(
             f,

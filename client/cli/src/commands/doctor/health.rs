@@ -109,6 +109,11 @@ const LARGE_SHARD: Check = Check::warning(
     "Raise --memory-limit. Or add as many nodes as a shard has replicas, and then double the shards with \
      `trandb cluster reshard`.",
 );
+const UNEVEN_SHARDS: Check = Check::warning(
+    "uneven_shards",
+    "No doubling divides a partition. Check that its nodes have the memory for it, or restore a backup into a \
+     cluster with finer patterns.",
+);
 const REMOVED_VOTER_DOWN: Check = Check::problem(
     "removed_voter_down",
     "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
@@ -134,6 +139,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     node_problems(survey, report);
     groups(survey, report);
     shards(survey, report);
+    partitions(survey, report);
     transactions(survey, report);
     for node in &survey.nodes {
         if !node.ready {
@@ -277,6 +283,31 @@ fn shards(survey: &Survey, report: &mut Report) {
                 "one shard takes more than half of the memory limit",
             );
         }
+    }
+}
+
+/// Shows the patterns, and reports a shard that its partitions have made much larger than the others.
+fn partitions(survey: &Survey, report: &mut Report) {
+    // The page has the same thresholds.
+    const UNEVEN_FACTOR: u64 = 3;
+    const UNEVEN_BYTES_MIN: u64 = 64 << 20;
+    let Some(node) = survey.nodes.iter().find(|node| !node.partitions.is_empty()) else {
+        return;
+    };
+    report.partitions.clone_from(&node.partitions);
+    let sizes: Option<Vec<_>> = node.shard_bytes.iter().copied().collect();
+    if let Some(sizes) = sizes
+        && let Some((&largest, shard)) = sizes.iter().zip(0..).max()
+        && let Some(mean) =
+            (sizes.iter().sum::<u64>() - largest).checked_div(sizes.len() as u64 - 1)
+        && largest >= UNEVEN_BYTES_MIN
+        && largest > UNEVEN_FACTOR * mean
+    {
+        let (largest, mean) = (HumanBytes(largest), HumanBytes(mean));
+        report.add(
+            UNEVEN_SHARDS,
+            format!("shard {shard} holds {largest}, and the others {mean} on average"),
+        );
     }
 }
 

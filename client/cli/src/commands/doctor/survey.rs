@@ -43,6 +43,10 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) ready: bool,
     pub(super) is_resharding: bool,
+    /// The patterns of the partitions.
+    pub(super) partitions: Vec<String>,
+    /// The size of each shard, as far as it knows them.
+    pub(super) shard_bytes: Vec<Option<u64>>,
     pub(super) cluster: ClusterStatus,
     /// The problems that it sees at all nodes.
     pub(super) problems: Vec<NodeProblem>,
@@ -159,6 +163,8 @@ impl Node {
             is_resharding,
             cluster,
             problems: overview.problems,
+            partitions: overview.partitions,
+            shard_bytes: overview.shard_bytes,
             metrics,
             diagnostics: diagnostics.map_err(|error| error.to_string()),
             asked_ms: before..=wall_clock(),

@@ -54,6 +54,8 @@ fn healthy() -> Survey {
         name: format!("n{n}"),
         ready: true,
         is_resharding: false,
+        partitions: Vec::new(),
+        shard_bytes: Vec::new(),
         cluster: view(n),
         problems: Vec::new(),
         metrics: Metrics(METRICS.to_owned()),
@@ -417,5 +419,20 @@ fn advice_names_the_doubling_that_uses_all_nodes() {
             report.contains(&format!("and {shards} would use all")),
             "{report}"
         );
+    }
+}
+
+#[test]
+fn shard_far_above_the_others_is_reported() {
+    for (mebibytes, expected) in [
+        (&[20, 91, 40][..], "uneven_shards"),
+        (&[20, 90, 40], ""),
+        (&[63, 0], ""),
+        (&[900], ""),
+    ] {
+        finds(expected, |survey| {
+            survey.nodes[0].partitions = vec!["t/*/".into()];
+            survey.nodes[0].shard_bytes = mebibytes.iter().map(|size| Some(size << 20)).collect();
+        });
     }
 }

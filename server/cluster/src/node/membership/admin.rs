@@ -134,7 +134,8 @@ impl Admin {
         let admission = &self.local_shards.admission;
         let mut memory = admission.peer_memory.all();
         memory.insert(self.groups.node, admission.local_memory.usage());
-        if let Some(error) = find_short_of_memory(&map, count, &memory) {
+        let sizes = self.uneven_shard_bytes(&map);
+        if let Some(error) = find_short_of_memory(&map, count, &memory, sizes) {
             return AdminReply::Failed(error);
         }
         let change = match self.absent_members().await {
@@ -147,6 +148,23 @@ impl Admin {
             None => MapCommand::Reshard(count),
         };
         change_map(&self.groups, change).await
+    }
+
+    /// The size of each shard, if partitions may have made them uneven and all are known.
+    fn uneven_shard_bytes(&self, map: &ClusterMap) -> Option<Vec<u64>> {
+        if map.partitioning().is_empty() {
+            return None;
+        }
+        let peers = self.peer_health.borrow();
+        let own = |shard| {
+            self.groups
+                .replica(shard)
+                .map(|_| self.groups.replica_bytes(shard))
+        };
+        map.layout()
+            .shards()
+            .map(|shard| peers.shard_bytes(shard).or_else(|| own(shard)))
+            .collect()
     }
 
     /// Records the number of shards at the leader of the members group.
@@ -308,8 +326,8 @@ async fn newest_map(groups: &Groups) -> Result<ClusterMap, AdminReply> {
     }
 }
 
-/// Finds a member that would exceed its limit on the way to `target` shards. Keys are taken to be of equal size in all
-/// shards.
+/// Finds a member that would exceed its limit on the way to `target` shards. Without `sizes` the keys are taken to be
+/// spread evenly.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
@@ -320,11 +338,14 @@ fn find_short_of_memory(
     map: &ClusterMap,
     target: NonZeroU16,
     memory: &BTreeMap<NodeId, MemoryUsage>,
+    sizes: Option<Vec<u64>>,
 ) -> Option<AdminError> {
     if target <= map.target_shard_count() {
         return None;
     }
-    let parts = map.data_parts(target);
+    let sizes: Option<Vec<_>> =
+        sizes.map(|all| all.into_iter().map(|bytes| bytes.max(1) as f64).collect());
+    let parts = map.data_parts(target, sizes.as_deref());
     let nodes = || {
         parts
             .iter()

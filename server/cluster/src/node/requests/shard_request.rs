@@ -239,15 +239,7 @@ impl ShardRequest {
                 Some(protocol::FILTERED_CHANGES)
             }
             Self::Execute(Command::LogFullChanges { .. }) => Some(protocol::FULL_CHANGES),
-            Self::Query(query)
-                if matches!(
-                    **query,
-                    Query::SkippedTime
-                        | Query::Sessions(SessionQuery::List(_) | SessionQuery::Renewals(_))
-                ) =>
-            {
-                Some(protocol::TRUE_TTLS)
-            }
+            Self::Query(query) if asks_for_true_ttls(query) => Some(protocol::TRUE_TTLS),
             Self::Query(query) if matches!(**query, Query::Expiries(_)) => {
                 Some(protocol::KEPT_KEYS)
             }
@@ -426,6 +418,13 @@ fn lists_holders(query: &Query) -> bool {
     matches!(
         query,
         Query::Views | Query::Sessions(SessionQuery::Deadlines { .. } | SessionQuery::Sizes(_))
+    )
+}
+
+fn asks_for_true_ttls(query: &Query) -> bool {
+    matches!(
+        query,
+        Query::SkippedTime | Query::Sessions(SessionQuery::List(_) | SessionQuery::Renewals(_))
     )
 }
 

@@ -20,7 +20,7 @@ use trandb_engine::{
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, after, key, value, within},
+    cluster::{Cluster, after, key, large_text, value, within},
     databases::{NodeDatabase, outrun_logs, put_key},
     sessions::{LONG_TTL, Session},
 };
@@ -440,4 +440,32 @@ async fn patterns_are_chosen_once() {
                 .is_err()
         );
     }
+}
+
+/// Even shards with the same data would have the room.
+#[tokio::test(start_paused = true)]
+async fn doubling_needs_room_for_the_largest_shard() {
+    let cluster = Cluster::new(3).with_shards(4, 3).with_tenants();
+    let cluster = cluster
+        .with(|config| config.memory_limit = 4 << 20)
+        .run()
+        .await;
+    let database = cluster.database(0).await;
+    for number in 0..96 {
+        put_key(
+            &database,
+            &format!("{}{number}", tenant_in(2, 4)),
+            &large_text(),
+        )
+        .await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    let sizes = cluster.status(1).report().shard_bytes;
+    let mebibytes: Vec<_> = sizes.iter().flatten().map(|bytes| bytes >> 20).collect();
+    assert_eq!(mebibytes, [0, 0, 3, 0]);
+    let refused = cluster.reshard(0, 8).await;
+    assert!(
+        matches!(refused, Err(AdminError::LacksMemory { .. })),
+        "{refused:?}"
+    );
 }
