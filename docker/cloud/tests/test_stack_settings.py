@@ -21,7 +21,7 @@ def shop() -> Synthesized:
         nodes=5,
         replicas=5,
         shards=6,
-        partitions=["t/*/", "jobs/"],
+        partitions=("t/*/", "jobs/"),
         ami=AMI,
         fsync="everysec",
         backup_every_hours=2,

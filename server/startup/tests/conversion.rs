@@ -264,7 +264,7 @@ async fn directory_refuses_other_partitions() {
     let mut config = node_config("n1:8081");
     config.cluster.partitioning = "k2".parse().expect("legal");
     let as_node = convert_if_needed(&disk, &config).map(drop);
-    let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
+    let directory = DataDir::on_disk(Arc::new(disk.duplicate())).expect("a directory");
     let alone = open_directory(
         &directory,
         options(JournalDriver::Owner),

@@ -79,7 +79,7 @@ Resources:
           name: trandb
         parameters:
           arguments: {allowedPattern: '^(status|cluster replicas [3579] --yes --wait 1m|cluster shrink --wait 1m --keep [n0-9,]+|cluster
-              reshard [0-9]+ --(detach|wait 1m))$', type: String}
+              reshard [0-9]+( --partition=''[*,A-Za-z0-9/:#_.=@-]+'')? --(detach|wait 1m))$', type: String}
         schemaVersion: '2.2'
       DocumentType: Command
     Type: AWS::SSM::Document
