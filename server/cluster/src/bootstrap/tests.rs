@@ -26,6 +26,7 @@ fn node_info(host: usize) -> NodeInfo {
 fn cluster_config() -> ClusterConfig {
     ClusterConfig {
         shards: NonZeroU16::MIN,
+        partitioning: trandb_common::Partitioning::NONE,
         version_epoch: 1,
         replicas: NonZeroU8::MIN,
         outcome_bytes: 1,
@@ -41,6 +42,7 @@ fn host_at(addr: &str) -> usize {
 }
 
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "a test has few of them")]
 enum Message {
     Request {
         from: usize,

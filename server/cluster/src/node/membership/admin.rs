@@ -12,9 +12,10 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
+use trandb_common::Partitioning;
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{OBSTACLES, REPLICA_CHANGES, SPLITS},
+    protocol::{OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
 };
 use trandb_engine::ShardId;
 
@@ -97,9 +98,17 @@ impl Admin {
     pub(crate) async fn reshard(
         &self,
         count: NonZeroU16,
+        partitioning: Partitioning,
         deadline: Instant,
     ) -> Result<(), AdminError> {
         let (version, present) = self.groups.map(|map| (map.protocol(), map.shard_count()));
+        if !partitioning.is_empty() {
+            if version < PARTITIONS {
+                return Err(AdminError::NeedsUpgrade(PARTITIONS));
+            }
+            let command = AdminCommand::ReshardPartitioned(count, partitioning);
+            return self.run_at_leader(&command, deadline).await;
+        }
         if version < SPLITS {
             return (count == present)
                 .then_some(())
@@ -110,11 +119,14 @@ impl Admin {
     }
 
     /// Sets the target of splits at the leader of the members group.
-    async fn set_shard_target(&self, count: NonZeroU16) -> AdminReply {
+    async fn set_shard_target(&self, count: NonZeroU16, partitioning: &Partitioning) -> AdminReply {
         let map = match newest_map(&self.groups).await {
             Ok(map) => map,
             Err(not_leader) => return not_leader,
         };
+        if !map.accepts_partitioning(partitioning) {
+            return AdminReply::Failed(AdminError::PartitionsFixed(map.partitioning().clone()));
+        }
         if !map.reachable_shard_counts().any(|it| it == count) {
             let reachable = map.reachable_shard_counts().collect();
             return AdminReply::Failed(AdminError::UnreachableShardCount(reachable));
@@ -122,19 +134,47 @@ impl Admin {
         let admission = &self.local_shards.admission;
         let mut memory = admission.peer_memory.all();
         memory.insert(self.groups.node, admission.local_memory.usage());
-        if let Some(error) = find_short_of_memory(&map, count, &memory) {
+        let sizes = self.uneven_shard_bytes(&map);
+        if let Some(error) = find_short_of_memory(&map, count, &memory, sizes) {
             return AdminReply::Failed(error);
         }
         let change = match self.absent_members().await {
+            absent if !partitioning.is_empty() => MapCommand::ReshardPartitioned(
+                count,
+                absent.unwrap_or_default(),
+                partitioning.clone(),
+            ),
             Some(absent) => MapCommand::ReshardWithout(count, absent),
             None => MapCommand::Reshard(count),
         };
         change_map(&self.groups, change).await
     }
 
+    /// The size of each shard, if partitions may have made them uneven and all are known.
+    fn uneven_shard_bytes(&self, map: &ClusterMap) -> Option<Vec<u64>> {
+        if map.partitioning().is_empty() {
+            return None;
+        }
+        let peers = self.peer_health.borrow();
+        let own = |shard| {
+            self.groups
+                .replica(shard)
+                .map(|_| self.groups.replica_bytes(shard))
+        };
+        map.layout()
+            .shards()
+            .map(|shard| peers.shard_bytes(shard).or_else(|| own(shard)))
+            .collect()
+    }
+
     /// Records the number of shards at the leader of the members group.
-    async fn record_shards(&self, count: NonZeroU16) -> AdminReply {
+    async fn record_shards(&self, count: NonZeroU16, partitioning: &Partitioning) -> AdminReply {
         let change = match self.absent_members().await {
+            absent if !partitioning.is_empty() => MapCommand::RecordPartitionedShards(
+                count,
+                absent.unwrap_or_default(),
+                partitioning.clone(),
+            ),
             Some(absent) => MapCommand::RecordShardsWithout(count, absent),
             None => MapCommand::RecordShards(count),
         };
@@ -232,8 +272,18 @@ impl Admin {
             AdminCommand::SetReplicas(replicas) => {
                 change_map(groups, MapCommand::SetReplicas(*replicas)).await
             }
-            AdminCommand::Reshard(count) => self.set_shard_target(*count).await,
-            AdminCommand::RecordShards(count) => self.record_shards(*count).await,
+            AdminCommand::Reshard(count) => {
+                self.set_shard_target(*count, &Partitioning::NONE).await
+            }
+            AdminCommand::RecordShards(count) => {
+                self.record_shards(*count, &Partitioning::NONE).await
+            }
+            AdminCommand::ReshardPartitioned(count, patterns) => {
+                self.set_shard_target(*count, patterns).await
+            }
+            AdminCommand::RecordPartitionedShards(count, patterns) => {
+                self.record_shards(*count, patterns).await
+            }
             AdminCommand::RecoverShard {
                 shard,
                 epoch,
@@ -276,8 +326,8 @@ async fn newest_map(groups: &Groups) -> Result<ClusterMap, AdminReply> {
     }
 }
 
-/// Finds a member that would exceed its limit on the way to `target` shards. Keys are taken to be of equal size in all
-/// shards.
+/// Finds a member that would exceed its limit on the way to `target` shards. Without `sizes` the keys are taken to be
+/// spread evenly.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
@@ -288,11 +338,14 @@ fn find_short_of_memory(
     map: &ClusterMap,
     target: NonZeroU16,
     memory: &BTreeMap<NodeId, MemoryUsage>,
+    sizes: Option<Vec<u64>>,
 ) -> Option<AdminError> {
     if target <= map.target_shard_count() {
         return None;
     }
-    let parts = map.data_parts(target);
+    let sizes: Option<Vec<_>> =
+        sizes.map(|all| all.into_iter().map(|bytes| bytes.max(1) as f64).collect());
+    let parts = map.data_parts(target, sizes.as_deref());
     let nodes = || {
         parts
             .iter()

@@ -5,15 +5,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use trandb_common::{
-    Key, TransactionId, Value,
+    Key, Partitioning, TransactionId, Value,
     limits::{ATTEMPT_GRACE, LIST_LIMIT_MAX},
     wire::ListedKey,
 };
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
     AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Mutation, Query, QueryReply,
-    ReadReply, Reply, SessionQuery, Shard, SplitCommand, TransactionOps, TransactionStatus,
-    Unresolved, Unsettled, Update, ViewRead, ViewStep,
+    ReadReply, Reply, SessionQuery, SessionStep, Shard, SplitCommand, TransactionOps,
+    TransactionStatus, Unresolved, Unsettled, Update, ViewRead, ViewStep,
 };
 
 use crate::{
@@ -119,6 +119,8 @@ pub(crate) enum ShardResponse {
     TurnedAway,
     /// Another response on its way between nodes, with the number of shards that its sender knows of.
     AfterSplits(u16, Box<ShardResponse>),
+    /// The same with the patterns of the splits, if the cluster's plan lacks them.
+    AfterPartitionedSplits(u16, Partitioning, Box<ShardResponse>),
 }
 
 impl ShardRequest {
@@ -199,6 +201,7 @@ impl ShardRequest {
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(crate) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
+            _ if self.needs_partitions() => Some(protocol::PARTITIONS),
             Self::Execute(Command::Accounted(..) | Command::Noted(..))
             | Self::ExecuteGated {
                 command: Command::Noted(..),
@@ -239,15 +242,7 @@ impl ShardRequest {
                 Some(protocol::FILTERED_CHANGES)
             }
             Self::Execute(Command::LogFullChanges { .. }) => Some(protocol::FULL_CHANGES),
-            Self::Query(query)
-                if matches!(
-                    **query,
-                    Query::SkippedTime
-                        | Query::Sessions(SessionQuery::List(_) | SessionQuery::Renewals(_))
-                ) =>
-            {
-                Some(protocol::TRUE_TTLS)
-            }
+            Self::Query(query) if asks_for_true_ttls(query) => Some(protocol::TRUE_TTLS),
             Self::Query(query) if matches!(**query, Query::Expiries(_)) => {
                 Some(protocol::KEPT_KEYS)
             }
@@ -292,6 +287,20 @@ impl ShardRequest {
             | Self::List(_)
             | Self::Query(_) => Some(protocol::KEY_FEATURES),
             _ => None,
+        }
+    }
+
+    fn needs_partitions(&self) -> bool {
+        match self {
+            Self::Execute(Command::Split(step)) => matches!(**step, SplitCommand::Partitioned(..)),
+            Self::Execute(Command::Session(session)) => {
+                matches!(session.step, SessionStep::OpenLocal(_))
+            }
+            Self::Query(query) => matches!(
+                **query,
+                Query::OwnChanges { .. } | Query::Sessions(SessionQuery::IsLocal(_))
+            ),
+            _ => false,
         }
     }
 
@@ -347,6 +356,14 @@ impl ShardResponse {
     /// Adds the splits that this node knows of, for another node.
     pub(crate) fn with_layout(self, known: &KnownLayout) -> Self {
         let layout = known.get();
+        if layout.partitioning() != known.founding().partitioning() {
+            let partitioning = layout.partitioning().clone();
+            return Self::AfterPartitionedSplits(
+                layout.count().get(),
+                partitioning,
+                Box::new(self),
+            );
+        }
         if layout.has_split() {
             return Self::AfterSplits(layout.count().get(), Box::new(self));
         }
@@ -355,11 +372,17 @@ impl ShardResponse {
 
     /// Learns of the splits that the response of another node tells, and returns it without them.
     pub(crate) fn without_layout(self, known: &KnownLayout) -> Self {
-        let Self::AfterSplits(count, response) = self else {
-            return self;
-        };
-        known.learn(count);
-        *response
+        match self {
+            Self::AfterSplits(count, response) => {
+                known.learn(count, known.founding().partitioning());
+                *response
+            }
+            Self::AfterPartitionedSplits(count, partitioning, response) => {
+                known.learn(count, &partitioning);
+                *response
+            }
+            response => response,
+        }
     }
 
     /// Whether the sender is about to wait for the release of a lock.
@@ -390,7 +413,8 @@ impl ShardResponse {
             | Self::Read(_)
             | Self::ReadBatch(_)
             | Self::TurnedAway
-            | Self::AfterSplits(..) => {
+            | Self::AfterSplits(..)
+            | Self::AfterPartitionedSplits(..) => {
                 return None;
             }
             Self::Query(reply) => reply,
@@ -421,6 +445,13 @@ fn lists_holders(query: &Query) -> bool {
     matches!(
         query,
         Query::Views | Query::Sessions(SessionQuery::Deadlines { .. } | SessionQuery::Sizes(_))
+    )
+}
+
+fn asks_for_true_ttls(query: &Query) -> bool {
+    matches!(
+        query,
+        Query::SkippedTime | Query::Sessions(SessionQuery::List(_) | SessionQuery::Renewals(_))
     )
 }
 
@@ -498,5 +529,24 @@ impl From<ReadError> for RouteError {
             ReadError::Overloaded => Self::Failed(RequestError::Overloaded),
             ReadError::Stopped => Self::Failed(RequestError::Unavailable),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use super::*;
+    use crate::codec::{decode, encode};
+
+    #[test]
+    fn response_tells_a_split_together_with_its_patterns() {
+        let [sender, receiver] = [(); 2].map(|()| KnownLayout::new(NonZeroU16::MIN.into()));
+        sender.learn(2, &"t/*/".parse().expect("legal"));
+        let sent = encode(&ShardResponse::TurnedAway.with_layout(&sender));
+        decode::<ShardResponse>(&sent)
+            .expect("a response")
+            .without_layout(&receiver);
+        assert_eq!(receiver.get(), sender.get());
     }
 }
