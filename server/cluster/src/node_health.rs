@@ -54,6 +54,8 @@ pub struct Obstacles {
     pub failed_copy: Option<(ShardId, String)>,
     /// The nodes that have missed its last probes.
     pub suspects: BTreeSet<NodeId>,
+    /// The nodes that stay behind a shard that it leads, each with one such shard.
+    pub lagging: BTreeMap<NodeId, ShardId>,
     /// The memory of each of its replicas that leads, in bytes.
     pub shard_bytes: BTreeMap<ShardId, u64>,
 }

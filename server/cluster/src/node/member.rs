@@ -14,8 +14,9 @@ use super::{
     disk::{AddressHistory, NodeDisk, StoredGroups},
     event_log,
     health::{
-        clock_sync::ClockSync, failure_detector::FailureDetector, local_health::LocalHealth,
-        memory::PeerMemory, peer_health::PeerHealth, prober::Prober, status::StatusReporter,
+        clock_sync::ClockSync, failure_detector::FailureDetector, lag_detector::LagDetector,
+        local_health::LocalHealth, memory::PeerMemory, peer_health::PeerHealth, prober::Prober,
+        status::StatusReporter,
     },
     lifecycle::Lifecycle,
     membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
@@ -368,6 +369,7 @@ impl MemberBuilder {
             full_disks: full_disks_sender,
             offered_version: self.config.cluster.protocol,
             detector: FailureDetector::new(self.config.dead_after),
+            lag_detector: LagDetector::default(),
             local_health: Arc::clone(&self.health),
             peer_health,
         };

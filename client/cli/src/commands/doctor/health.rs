@@ -208,6 +208,7 @@ fn node_problems(survey: &Survey, report: &mut Report) {
             "removed_voter_down" => REMOVED_VOTER_DOWN,
             "resharding_stalled" => RESHARDING_STALLED,
             "copy_fails" => COPY_FAILS,
+            "replica_lags" => LAGGING,
             _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
             "disk_stalled" => DISK_STALLED,
             "disk_full" => DISK_FULL,

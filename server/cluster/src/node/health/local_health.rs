@@ -1,6 +1,9 @@
 //! The health of this node, as it reports it to others.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use tokio::sync::watch;
 use trandb_engine::ShardId;
@@ -24,6 +27,8 @@ pub(crate) struct LocalHealth {
     pub(crate) resharding: Standstill,
     /// The nodes that have missed its last probes.
     pub(crate) suspects: watch::Sender<BTreeSet<NodeId>>,
+    /// The nodes that stay behind a shard that it leads.
+    pub(crate) lagging: watch::Sender<BTreeMap<NodeId, ShardId>>,
 }
 
 impl LocalHealth {
@@ -87,6 +92,7 @@ impl LocalHealth {
                 split: self.resharding.obstacle(),
                 shard_bytes,
                 suspects: self.suspects.borrow().clone(),
+                lagging: self.lagging.borrow().clone(),
                 failed_copy: groups.shards().find_map(|(shard, slot)| {
                     Some((shard, slot.current_replica()?.receive_failure()?))
                 }),

@@ -15,7 +15,11 @@ use trandb_database::{
 };
 
 use super::{
-    failure_detector::FailureDetector, liveness, local_health::LocalHealth, memory::PeerMemory,
+    failure_detector::FailureDetector,
+    lag_detector::{LagDetector, progress_of_voters},
+    liveness,
+    local_health::LocalHealth,
+    memory::PeerMemory,
     peer_health::PeerHealth,
 };
 use crate::{
@@ -57,6 +61,7 @@ pub(crate) struct Prober {
     pub(crate) full_disks: watch::Sender<BTreeSet<NodeId>>,
     pub(crate) offered_version: ProtocolVersion,
     pub(crate) detector: FailureDetector,
+    pub(crate) lag_detector: LagDetector,
     pub(crate) peer_health: watch::Sender<PeerHealth>,
 }
 
@@ -230,6 +235,12 @@ impl Prober {
             self.clock.advance_to(health.time);
         }
         self.record_reports(now, probes, suspects);
+        // A silent node and a bad disk are reported as such.
+        let excused = self.peer_health.borrow().unfit();
+        let lagging = self
+            .lag_detector
+            .record_round(progress_of_voters(&self.groups, &excused));
+        self.local_health.lagging.send_replace(lagging);
     }
 
     fn record_reports(&self, now: Instant, probes: &[Probe], suspects: BTreeSet<NodeId>) {

@@ -41,6 +41,8 @@ pub enum ProblemKind {
     CopyFails(ShardId, String),
     /// It does not reach the node of this name, which runs.
     CutOff(String),
+    /// It votes in this shard, and stays behind the leader.
+    ReplicaLags(ShardId),
 }
 
 impl ProblemKind {
@@ -56,6 +58,7 @@ impl ProblemKind {
             Self::ReshardingStalled(_) => "resharding_stalled",
             Self::CopyFails(..) => "copy_fails",
             Self::CutOff(_) => "node_cut_off",
+            Self::ReplicaLags(_) => "replica_lags",
         }
     }
 
@@ -71,6 +74,9 @@ impl ProblemKind {
             }
             Self::CopyFails(..) => "Free space on the disk of its --data-dir, or enlarge it.",
             Self::CutOff(_) => "Check the network between the two nodes, and their certificates.",
+            Self::ReplicaLags(_) => {
+                "Stop no other node yet. If it lasts, check its disk, CPU and network, or lower the load."
+            }
             Self::OutcomesFull => {
                 "Make clients acknowledge their outcomes, or raise --memory-limit."
             }
@@ -124,6 +130,10 @@ impl fmt::Display for ProblemKind {
                 "its budget for outcomes is full, so its busiest shards refuse writes with an id",
             ),
             Self::CutOff(other) => write!(f, "no contact with {other}, which is running"),
+            Self::ReplicaLags(shard) => write!(
+                f,
+                "its replica of shard {shard} is more than ten seconds behind"
+            ),
             Self::CopyFails(shard, error) => {
                 write!(f, "it cannot store its copy of shard {shard}: {error}")
             }

@@ -1,7 +1,7 @@
 //! Status of this node and its cluster, as the node knows it. It may be out of date.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     num::{NonZeroU8, NonZeroU16},
     sync::{
         Arc,
@@ -253,6 +253,13 @@ fn find_problems(
     groups: &[GroupStatus],
 ) -> Vec<NodeProblem> {
     let reports = peers.reports.values().chain([own]);
+    let lagging: BTreeMap<_, _> = reports
+        .clone()
+        .flat_map(|report| &report.obstacles.lagging)
+        .collect();
+    let lagging = lagging
+        .into_iter()
+        .map(|(node, shard)| (*node, ProblemKind::ReplicaLags(*shard)));
     let reported =
         reports.flat_map(|report| reported_problems(report).map(|kind| (report.node, kind)));
     let votes = |node: &&NodeId| {
@@ -271,6 +278,7 @@ fn find_problems(
         .filter_map(|(from, to)| Some((from, ProblemKind::CutOff(map.info(to)?.name.clone()))));
     let all = reported
         .chain(cut_off)
+        .chain(lagging)
         .chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
     let mut problems: Vec<_> = all
         .map(|(node, kind)| NodeProblem::new(map, node, kind))

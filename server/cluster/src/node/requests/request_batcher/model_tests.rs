@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use proptest::{collection::vec, prelude::*, sample::select};
 use tokio::{runtime, time::sleep};
 use trandb_common::{Value, Version};
-use trandb_engine::{AttemptId, Condition, LogTime, ReadReply, TimedWrite};
+use trandb_engine::{AttemptId, Condition, LogTime, Mutation, ReadReply, TimedWrite, Update};
 
 use super::*;
 
