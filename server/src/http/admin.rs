@@ -119,11 +119,10 @@ pub(super) async fn reshard<S: Shards>(
 ) -> Result<StatusCode, Rejection> {
     let [count, patterns] = parameters(&headers, &uri, ["count", "partitions"])?;
     let count = parse_count(count, NonZeroU16::MIN.saturating_add(SHARDS_MAX - 1))?;
+    let admin = cluster_admin(&inner)?;
     let invalid = |error| query::invalid_query(format!("`partitions`: {error}."));
     let partitioning = patterns.unwrap_or_default().parse().map_err(invalid)?;
-    cluster_admin(&inner)?
-        .reshard(count, partitioning, Instant::now())
-        .await?;
+    admin.reshard(count, partitioning, Instant::now()).await?;
     Ok(StatusCode::ACCEPTED)
 }
 
