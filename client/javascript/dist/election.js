@@ -1,5 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkFields, checkKey, checkNoMore, signalOf } from "./arguments.js";
+import { checkFields, checkKey, checkNoMore, signalOf, toBytes } from "./arguments.js";
 import { TranDBError } from "./errors.js";
 import { KeyWaiter } from "./key_waiter.js";
 import { Lock } from "./lock.js";
@@ -23,17 +23,11 @@ export class Election {
   }
   /** Waits until the caller is the leader, and publishes `value`. */ async campaign(value, options = {}, ...rest) {
     checkNoMore(rest);
-    return await Lock.acquire(this.#context, this.key, {
-      ...checkFields(options, CAMPAIGN_FIELDS),
-      value
-    });
+    return await Lock.acquire(this.#context, this.key, toLockOptions(value, options));
   }
   /** Like `campaign`, but returns `null` if there is a leader. */ async tryCampaign(value, options = {}, ...rest) {
     checkNoMore(rest);
-    return await Lock.tryAcquire(this.#context, this.key, {
-      ...checkFields(options, CAMPAIGN_FIELDS),
-      value
-    });
+    return await Lock.tryAcquire(this.#context, this.key, toLockOptions(value, options));
   }
   /** Returns the leader's value and fencing token, or `null` without a leader. */ async leader(options, ...rest) {
     checkNoMore(rest);
@@ -74,4 +68,10 @@ export class Election {
       }
     }
   }
+}
+/** Unlike a lock, a leadership has no default value. */ function toLockOptions(value, options) {
+  return {
+    ...checkFields(options, CAMPAIGN_FIELDS),
+    value: toBytes(value)
+  };
 }

@@ -279,3 +279,11 @@ test("a waiter skips its backoff by chance", async (t) => {
   const backoffsMs = [7, 63, 511, 2000].map((limitMs) => chance * limitMs);
   assert.deepEqual(timers.calls.map((call) => call.arguments[1]).filter((ms) => backoffsMs.includes(ms)), []);
 });
+
+test("a campaign needs a value", async (t) => {
+  const { client } = await start(t);
+  const election = client.election("leader");
+  await assert.rejects(election.campaign(undefined), /A value must be/);
+  await assert.rejects(election.tryCampaign(undefined), /A value must be/);
+  assert.equal(await election.leader(), null);
+});

@@ -258,3 +258,18 @@ def test_an_acquisition_that_stays_unknown_ends_its_session(server, clock):
             db.lock("lock", session=session)
         clock.suspend(LONG)
         assert session.wait_lost(TIMEOUT)
+
+
+def test_a_lock_takes_the_session_of_another_client(db, rival):
+    with rival.session(LONG) as session:
+        assert db.lock("a", session=db.session_by_id(session.id)).is_held
+        assert db.election("b").campaign("", session=db.session_by_id(session.id)).is_held
+    with pytest.raises(trandb.SessionEndedError):
+        db.lock("a", session=db.session_by_id(session.id))
+
+
+@pytest.mark.parametrize("id", ["", 32 * "1"])
+def test_a_lock_refuses_the_id_of_a_session(db, id):
+    for call in [db.lock, db.try_lock, db.election("a").campaign]:
+        with pytest.raises(TypeError, match="session_by_id"):
+            call("a", session=id)

@@ -79,3 +79,11 @@ def test_missed_changes_end_the_watch():
         with pytest.raises(trandb.CursorExpiredError):
             watch.next()
         assert watch.cursor == "B" and list(watch) == []
+
+
+def test_text_is_no_flag(db, server):
+    for watch in [db.watch, db.watch_key]:
+        with pytest.raises(TypeError, match="must be a bool"):
+            watch("k", initial="false")
+    with pytest.raises(TypeError, match="must be a bool"):
+        server.reset(reload="false")

@@ -44,7 +44,12 @@ class Acknowledgements:
         """Queues a write of which no copy can still arrive. Without its outcome the server would run such a copy."""
         self._pending.append(_Answered(id, home, receipt))
         self._failures = min(self._failures, 1)
-        self._schedule()
+        try:
+            self._schedule()
+        except BaseException:
+            # The thread that would reset these may never have started.
+            self._is_timed = self._is_sending = False
+            raise
 
     async def flush(self, deadline: float) -> None:
         """Sends the acknowledgements that are pending now, unless a request fails."""

@@ -14,6 +14,7 @@ from ._arguments import Seconds
 from ._client import AsyncClient
 from ._clock import now
 from ._election import AsyncElection
+from ._handover import Undo, collecting
 from ._io.threads import run
 from ._laziness import check_finished
 from ._lease import AsyncHolding, Lease
@@ -26,12 +27,13 @@ from ._sender import Sender
 from ._session import AsyncSession
 from ._settings import FilePath, Retries
 from ._sharing import WeakGroup
+from ._signals import is_from_signal
 from ._snapshot import AsyncSnapshot
 from ._stream import AsyncStream
 from ._transaction import RERUNS, AsyncTransaction, TransactionWrites
 from ._watch import AsyncWatch, Event
 from ._workspace import Workspace
-from .errors import ClosedError, ConflictError
+from .errors import ClosedError, ConflictError, Error
 
 if TYPE_CHECKING:
     import httpx
@@ -95,9 +97,32 @@ def _wrapping(
     call = _blocking(twin)
 
     def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> W:
-        return wrap(call(self, *arguments, **options))
+        undos: list[Undo] = []
+        try:
+            return wrap(collecting(undos).run(call, self, *arguments, **options))
+        except BaseException:
+            for undo in undos:
+                undo()
+            raise
 
     return _like(twin, method, _result_type(wrap) if inspect.isfunction(wrap) else wrap)
+
+
+def _ending(twin: Callable[[Any], Coroutine[Any, Any, T]]) -> Callable[[Any], T]:
+    def method(self: _Wrapper, /) -> T:
+        try:
+            return run(twin(self._inner))
+        except BaseException as error:
+            _abandon_if_interrupted(self._inner, error)
+            raise
+
+    return _like(twin, method, _result_type(twin))
+
+
+def _abandon_if_interrupted(resource: Resource, error: BaseException) -> None:
+    # The client's own errors leave all in order. The refusal of a second block must not end the first one.
+    if not isinstance(error, (Error, RuntimeError)) or is_from_signal(error):
+        resource._abandon()
 
 
 def _iterating(twin: Callable[Concatenate[Any, P], Scan[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
@@ -118,14 +143,21 @@ class _Rows(_Wrapper, Iterator[T]):
 
 class _Closing(_Wrapper):
     def __enter__(self: C) -> C:
-        run(self._inner._enter())
+        try:
+            run(self._inner._enter())
+        except BaseException as failure:
+            _abandon_if_interrupted(self._inner, failure)
+            raise
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        resource: Resource = self._inner
-        run(resource._leave(kind is not None))
+        try:
+            run(self._inner._leave(kind is not None))
+        except BaseException as failure:
+            _abandon_if_interrupted(self._inner, failure)
+            raise
 
 
 class Stream(_Closing, Iterator[T], Generic[T]):
@@ -175,7 +207,7 @@ class Session(_Holding):
     _inner: AsyncSession
 
     renew = _blocking(AsyncSession.renew)
-    close = _blocking(AsyncSession.close)
+    close = _ending(AsyncSession.close)
 
     @property
     def id(self) -> str:
@@ -197,8 +229,8 @@ class Lock(_Holding):
     _inner: AsyncLock
 
     renew = _blocking(AsyncLock.renew)
-    release = _blocking(AsyncLock.release)
-    close = _blocking(AsyncLock.close)
+    release = _ending(AsyncLock.release)
+    close = _ending(AsyncLock.close)
 
     @property
     def key(self) -> str:

@@ -72,6 +72,9 @@ class Lease:
             child.end()
 
     async def close(self) -> None:
+        self.stop()
+
+    def stop(self) -> None:
         """Ends the lease and its renewals on purpose."""
         self._is_closed = True
         self.end()
@@ -166,6 +169,9 @@ class AsyncHolding(Resource):
         if self._lease.is_lost:
             await self._leave(has_failed=True)
             raise LostError(f"{self._name} may have ended, so the block has not run: {advice}")
+
+    def _abandon(self) -> None:
+        self._lease.stop()
 
     def _lost(self) -> LostError:
         return LostError(f"{self._name} may have ended while it was in use")

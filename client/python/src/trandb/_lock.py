@@ -9,6 +9,7 @@ from uuid import UUID, uuid4
 from ._arguments import Seconds, to_ttl, warn
 from ._attempts import RETRY_AGE_MAX
 from ._clock import now
+from ._handover import undo_on_failure
 from ._http import Request, Response
 from ._key_waiter import KeyWaiter
 from ._lease import AsyncHolding, Lease
@@ -28,6 +29,8 @@ _QUEUE_WAIT_MAX = 1.0
 
 
 def lock_ttl(ttl: Seconds | None, session: AnySession | None) -> int:
+    if session is not None and not hasattr(session, "_lease"):
+        raise TypeError(f"session must be a result of session() or session_by_id(), not {type(session).__name__}")
     seconds = _DEFAULT_TTL if ttl is None else to_ttl(ttl)
     if session and ttl is not None and seconds != session._lease.ttl:
         warn("a lock under a session lasts as long as that session: leave out ttl")
@@ -54,6 +57,7 @@ class Claim:
         """Of the client's waiters for a key, only the first one tries."""
         state, ticket = self.client._sender.state, object()
         queue = state.lock_queues.setdefault(self.key, Slots(state.runtime, 1))
+        undo_on_failure(lambda: queue.leave(ticket))
         try:
             if await queue.take(ticket, 0):
                 return await self._try_after_pause(deadline) or await self._contend(deadline)
@@ -89,17 +93,28 @@ class Claim:
         return await self.try_acquire()
 
     def _check_session(self) -> None:
-        if self.session and self.session._lease.time_left <= 0:
+        if self.session and (self.session._lease.is_lost or self.session._lease.is_inherited):
             raise SessionEndedError(f"the session {self.session.id} may have ended")
+
+    async def renew_session(self, session: AnySession) -> None:
+        twin = AsyncSession(self.client._sender, session.id)
+        twin._lease = session._lease
+        await twin.renew()
 
     async def try_acquire(self) -> "AsyncLock | None":
         self._check_session()
+        # Only a renewal tells how long a session lasts that this client does not keep alive.
+        if self.session and not self.session._lease.is_kept and self.session._lease.time_to_renewal <= 0:
+            await self.renew_session(self.session)
+            self._check_session()
         # Unlike a failed write, a read leaves no outcome at the server.
         if await self.client.stat(self.key):
             return None
         sender, id, sent_at = self.client._sender, uuid4(), now()
         try:
             version = await sender.write_as(self._put(), parse_put, id, self.key)
+            lock = AsyncLock(self, version, sent_at)
+            undo_on_failure(lock._abandon)
         except ConflictError as error:
             # A conflict with a reason concerns the session.
             if error.reason:
@@ -109,7 +124,7 @@ class Claim:
             if not isinstance(error, Error) or error.outcome == "unknown":
                 self.clean_up(lambda: self._undo(id), RETRY_AGE_MAX)
             raise
-        return await self._confirm(AsyncLock(self, version, sent_at))
+        return await self._confirm(lock)
 
     async def _confirm(self, lock: "AsyncLock") -> "AsyncLock | None":
         """Starts the renewals. A lock whose response came late is renewed first."""
@@ -118,8 +133,7 @@ class Claim:
                 return None
             lock._lease.keep(lock._name, lock._renew_in_background)
         except BaseException:
-            await lock._lease.close()
-            self.clean_up(lambda: self.free(lock.version))
+            lock._abandon()
             raise
         return lock
 
@@ -210,9 +224,7 @@ class AsyncLock(AsyncHolding):
         if not self.is_held and self._lease.is_kept:
             return False
         if session:
-            twin = AsyncSession(sender, session.id)
-            twin._lease = session._lease
-            await twin.renew()
+            await self._claim.renew_session(session)
         return await self._renew_in_background() and self.is_held
 
     async def _renew_in_background(self) -> bool:
@@ -264,6 +276,14 @@ class AsyncLock(AsyncHolding):
         was_in_use = not (self._is_given_up or self._lease.is_inherited)
         if not await self.release() and was_in_use:
             raise self._lost()
+
+    def _abandon(self) -> None:
+        if self._lease.is_inherited:
+            return
+        super()._abandon()
+        if self._own_session:
+            self._own_session._abandon()
+        self._claim.clean_up(lambda: self._claim.free(self._version))
 
     async def _leave(self, has_failed: bool) -> None:
         if self._is_given_up or self._lease.is_inherited:

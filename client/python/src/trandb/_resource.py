@@ -26,6 +26,9 @@ class Resource(ABC):
         """Ends a `with` block. `has_failed` says whether an exception is on its way, which must not be hidden."""
         await self.close()
 
+    def _abandon(self) -> None:  # noqa: B027
+        """Stops its renewals after an interruption, however far its beginning or its end has come."""
+
     async def __aenter__(self: R) -> R:
         await self._enter()
         return self

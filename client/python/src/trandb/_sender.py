@@ -194,13 +194,18 @@ class Sender:
         self.check_open()
         ticket = object()
         try:
-            # The rest of the time is left for the request itself.
-            if not await state.connections.take(ticket, 0.8 * timeout):
-                message = f"all {self.settings.max_connections} connections of the client stayed in use"
-                raise Failure(message, is_open=False, is_transient=True)
-            return await self._retry(attempt, request.effect, attempts, deadline, longest)
-        finally:
+            try:
+                # The rest of the time is left for the request itself.
+                if not await state.connections.take(ticket, 0.8 * timeout):
+                    message = f"all {self.settings.max_connections} connections of the client stayed in use"
+                    raise Failure(message, is_open=False, is_transient=True)
+                return await self._retry(attempt, request.effect, attempts, deadline, longest)
+            finally:
+                state.connections.leave(ticket)
+        except BaseException:
+            # A signal handler may have raised in the first `leave`.
             state.connections.leave(ticket)
+            raise
 
     async def _retry(
         self,

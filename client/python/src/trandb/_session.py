@@ -4,6 +4,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
+from ._handover import undo_on_failure
 from ._http import JSON_HEADERS, Effect, Request, Response, post_json
 from ._lease import AsyncHolding, Lease
 from ._resource import log
@@ -41,6 +42,7 @@ class AsyncSession(AsyncHolding):
     async def _keep_alive(self) -> None:
         if self._lease.time_to_renewal <= 0 and not await self.renew():
             raise SessionEndedError(f"{self._name} has ended")
+        undo_on_failure(self._abandon)
         self._lease.keep(self._name, self.renew)
 
     @property

@@ -31,13 +31,15 @@ class Slots:
         return await admitted.wait(timeout)
 
     def leave(self, ticket: object) -> None:
+        """Frees the ticket's slot or place. A second call finishes one that was interrupted."""
         with self._mutex:
             self._waiters.pop(ticket, None)
             self._holders.discard(ticket)
-            if self._waiters and len(self._holders) < self._count:
-                successor, admitted = self._waiters.popitem(last=False)
-                self._holders.add(successor)
+            while self._waiters and len(self._holders) < self._count:
+                successor, admitted = next(iter(self._waiters.items()))
                 admitted.set()
+                self._holders.add(successor)
+                self._waiters.pop(successor, None)
 
 
 class WeakGroup(Generic[T]):

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from ._arguments import check_flags
 from ._endpoints import Endpoint
 from ._event_stream import Message, Messages
 from ._http import Failure, Request, interpret, with_query
@@ -52,6 +53,7 @@ class AsyncWatch(AsyncStream[Event]):
     """
 
     def __init__(self, sender: Sender, selection: tuple[str, str], after: str | None, is_initial: bool) -> None:
+        check_flags(initial=is_initial)
         super().__init__(sender)
         self._selection, self._cursor, self._is_initial = selection, after or None, is_initial
         self._messages: Messages | None = None

@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from ._arguments import check_flags
 from ._blocking import Client
 from ._client import AsyncClient
 from ._endpoints import Endpoint
@@ -81,6 +82,7 @@ class TestServer:
 
     def reset(self, *, reload: bool = False) -> None:
         """Removes all keys and queued faults. With `reload` it writes the loaded keys again."""
+        check_flags(reload=reload)
         self._faults.clear()
         url = f"{self.url}/testing/reset{'?reload=true' if reload else ''}"
         urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, b"", _START_SECONDS).close()

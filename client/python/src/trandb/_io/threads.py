@@ -4,6 +4,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._clock import now
@@ -23,17 +24,32 @@ def run(call: Coroutine[Any, Any, T]) -> T:
 
 
 class _Flag:
+    """Unlike `threading.Event`, it has no mutex that the exception of a signal handler could leave locked."""
+
     def __init__(self) -> None:
-        self._event = threading.Event()
+        self._is_set = False
+        self._gates: set[threading.Lock] = set()
 
     def set(self) -> None:
-        self._event.set()
+        self._is_set = True
+        for gate in self._gates.copy():
+            # An earlier call may have opened it.
+            with suppress(RuntimeError):
+                gate.release()
 
     def is_set(self) -> bool:
-        return self._event.is_set()
+        return self._is_set
 
     async def wait(self, timeout: float) -> bool:
-        return self._event.wait(timeout if timeout < threading.TIMEOUT_MAX else None)
+        gate = threading.Lock()
+        gate.acquire()
+        try:
+            self._gates.add(gate)
+            if not self._is_set and timeout > 0:
+                gate.acquire(timeout=timeout if timeout < threading.TIMEOUT_MAX else -1)
+        finally:
+            self._gates.discard(gate)
+        return self._is_set
 
 
 class ThreadRuntime:
@@ -63,11 +79,14 @@ class ThreadRuntime:
                 self._cleanups.discard(done)
                 done.set()
 
-        if is_cleanup:
-            self._cleanups.add(done)
-        has_started = _start(threading.Thread(target=main))
-        if not has_started:
-            self._cleanups.discard(done)
+        has_started = False
+        try:
+            if is_cleanup:
+                self._cleanups.add(done)
+            has_started = _start(threading.Thread(target=main))
+        finally:
+            if not has_started:
+                self._cleanups.discard(done)
         return has_started
 
     def call_later(self, delay: float, callback: Callable[[], None]) -> Timer | None:
