@@ -118,6 +118,8 @@ fn version_of_the_lock_guards_a_transaction() {
     assert_eq!(locked(&shell, &["--ttl=1m"], guarded).code, Some(0));
     let late = format!(r#""$0" delete l; {guarded}"#);
     assert_eq!(locked(&shell, &["--ttl=1m"], &late).code, Some(3));
+    let unguarded = locked(&shell, &["--ttl=1m"], r#""$0" delete l"#);
+    assert_eq!(unguarded.code, Some(10));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -29,6 +29,9 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The wait for the notice of a Ctrl-C that has ended a command, but not its children.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// The longest wait for the look at the key after a command has succeeded.
+const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Args)]
 pub(super) struct Terms {
     /// Others may take over this long after the last renewal
@@ -192,7 +195,8 @@ impl Holder<'_> {
             result
         };
         if let Some(result) = leadership.hold(work).await {
-            return result;
+            result?;
+            return self.check_still_held(leadership).await;
         }
         match &mut running {
             Some(command) if is_ending => command.kill(Scope::All).await,
@@ -200,6 +204,16 @@ impl Holder<'_> {
             None => {}
         }
         Err(lost())
+    }
+
+    /// Fails if the key was deleted since the last renewal. Without a response the session's time has to suffice.
+    async fn check_still_held(&self, leadership: &Leadership) -> Result<(), Failure> {
+        let found = timeout(LAST_CHECK_TIMEOUT, self.context.client.stat(self.name)).await;
+        match found {
+            Ok(Ok(Some(key))) if key.version == leadership.version() => Ok(()),
+            Ok(Ok(_)) => Err(self.lost(": the command has finished without it")),
+            _ => Ok(()),
+        }
     }
 
     fn lost(&self, consequence: &str) -> Failure {
