@@ -24,8 +24,8 @@ use crate::{
     store::{entry::Entry, generations::in_order},
     transactions::{
         range::{
-            self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, RangePart, RangeSum, entry_hash,
-            row_bytes,
+            self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, PageShare, RangePart, RangeSum,
+            entry_hash, row_bytes,
         },
         size_check,
     },
@@ -232,6 +232,15 @@ impl Shard {
         checks.chain(reads).chain(deletes).collect()
     }
 
+    fn partition_of<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        if self.partitioning.is_empty() {
+            return None;
+        }
+        self.partitioning
+            .partition_of(str::from_utf8(key).ok()?)
+            .map(str::as_bytes)
+    }
+
     /// The number of shards among which the keys of `range` are spread, in a database of `shards`.
     pub(super) fn spread_of(&self, range: &KeyRange, shards: NonZeroU16) -> NonZeroU16 {
         self.partitioning
@@ -276,21 +285,27 @@ impl Shard {
     pub(super) fn take_part<'a>(
         &self,
         entries: impl Iterator<Item = Entry<'a>>,
-        share: Option<(usize, u64)>,
+        share: Option<PageShare>,
         now: LogTime,
         room: u64,
         withheld: Option<&mut Withheld>,
     ) -> RangePart {
         let mut withheld = withheld.filter(|_| share.is_some());
         let (mut part, mut taken, mut whole_bytes) = (RangePart::default(), Vec::new(), 0);
-        let (keys_max, bytes_max) = share.unwrap_or((RANGE_KEYS_MAX, u64::MAX));
+        let most = share.unwrap_or(PageShare::WHOLE);
+        let (mut groups, mut partition) = (0, None);
         for entry in entries {
+            if partition.is_none_or(|partition| !entry.key.starts_with(partition)) {
+                groups += 1;
+                partition = self.partition_of(entry.key);
+            }
             let is_withheld = withheld.is_some() && entry.value.len() > OUTLINED_VALUE_BYTES_MAX;
             let shown = if is_withheld { &[] } else { entry.value };
             let bytes = part.sum.bytes + row_bytes(entry.key, shown);
             whole_bytes += row_bytes(entry.key, entry.value);
-            let is_full = bytes > bytes_max || (share.is_some() && whole_bytes > PAGE_BYTES_MAX);
-            part.has_more = taken.len() == keys_max || (is_full && !taken.is_empty());
+            let is_full = bytes > most.bytes || (share.is_some() && whole_bytes > PAGE_BYTES_MAX);
+            part.has_more =
+                taken.len() == most.keys || groups > most.groups || (is_full && !taken.is_empty());
             if part.has_more {
                 break;
             }

@@ -132,20 +132,46 @@ pub(crate) fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
     ITEM_BYTES + (key.len() + value.len()) as u64
 }
 
-/// The most keys and bytes that one of `shards` returns for a page of `limit` keys.
-pub(crate) fn share_of_page(limit: usize, shards: NonZeroU16) -> (usize, u64) {
-    let keys = 2 * limit / usize::from(shards.get()) + PAGE_SLACK_KEYS;
-    let bytes = 2 * PAGE_BYTES_MAX / u64::from(shards.get());
-    (keys.min(limit), bytes.min(PAGE_BYTES_MAX))
+/// The most that one shard returns for a page.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PageShare {
+    pub(crate) keys: usize,
+    /// Partitions, and keys without one. Only these are spread evenly among the shards.
+    pub(crate) groups: usize,
+    pub(crate) bytes: u64,
 }
 
-/// Like [`share_of_page`], with fewer keys for a large page: the mean plus four standard deviations.
+impl PageShare {
+    /// The share of a range that is read whole.
+    pub(crate) const WHOLE: Self = Self {
+        keys: RANGE_KEYS_MAX,
+        groups: RANGE_KEYS_MAX,
+        bytes: u64::MAX,
+    };
+}
+
+/// The share of one of `shards` in a page of `limit` keys.
+pub(crate) fn share_of_page(limit: usize, shards: NonZeroU16) -> PageShare {
+    let bytes = 2 * PAGE_BYTES_MAX / u64::from(shards.get());
+    PageShare {
+        keys: limit,
+        groups: 2 * limit / usize::from(shards.get()) + PAGE_SLACK_KEYS,
+        bytes: bytes.min(PAGE_BYTES_MAX),
+    }
+}
+
+/// Like [`share_of_page`], with fewer groups for a large page: the mean plus four standard deviations.
 ///
 /// Only a query may use it. The reply to a command is replicated state, and must be the same in every release.
-pub(crate) fn share_of_view_page(limit: usize, shards: NonZeroU16) -> (usize, u64) {
-    let (keys, bytes) = share_of_page(limit, shards);
-    let mean = limit / usize::from(shards.get());
-    (keys.min(mean + 4 * mean.isqrt() + PAGE_SLACK_KEYS), bytes)
+pub(crate) fn share_of_view_page(limit: usize, shards: NonZeroU16) -> PageShare {
+    let (share, mean) = (
+        share_of_page(limit, shards),
+        limit / usize::from(shards.get()),
+    );
+    PageShare {
+        groups: share.groups.min(mean + 4 * mean.isqrt() + PAGE_SLACK_KEYS),
+        ..share
+    }
 }
 
 /// Adds the parts of one shard to the `sums` of all ranges.
