@@ -261,10 +261,11 @@ async fn single_server_refuses_a_directory_that_is_partly_converted() {
 #[tokio::test]
 async fn directory_refuses_other_partitions() {
     let (disk, _) = single_server().await;
+    disk.crash();
     let mut config = node_config("n1:8081");
     config.cluster.partitioning = "k2".parse().expect("legal");
     let as_node = convert_if_needed(&disk, &config).map(drop);
-    let directory = DataDir::on_disk(Arc::new(disk.duplicate())).expect("a directory");
+    let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
     let alone = open_directory(
         &directory,
         options(JournalDriver::Owner),

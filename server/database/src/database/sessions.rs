@@ -194,10 +194,22 @@ impl<S: Shards> Database<S> {
         session: SessionId,
         layout: Layout,
     ) -> Result<Vec<ShardId>, Error> {
-        let (own, query) = (layout.route(&session.key()), SessionQuery::IsLocal(session));
-        let is_local = !layout.partitioning().is_empty()
-            && self.ask_about_sessions(own, query).await? == SessionReply::IsLocal(true);
-        Ok(layout.one_or_all(is_local.then_some(own)).collect())
+        let mut shards: Vec<_> = layout.shards().collect();
+        if layout.partitioning().is_empty() {
+            return Ok(shards);
+        }
+        let own = layout.route(&session.key());
+        let is_local = self.ask_about_sessions(own, SessionQuery::IsLocal(session));
+        if is_local.await? == SessionReply::IsLocal(true) {
+            return Ok(vec![own]);
+        }
+        // Another request may just have deleted the session. An unknown session has keys only after a recovery, and a
+        // shard that is down finds those by itself when it returns.
+        let unknown = SessionQuery::Unknown(vec![session]);
+        if self.find_sessions(own, unknown).await == [session] {
+            shards.retain(|shard| self.has_leader(*shard));
+        }
+        Ok(shards)
     }
 
     pub(super) async fn ask_about_sessions(

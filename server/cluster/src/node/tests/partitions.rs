@@ -203,6 +203,7 @@ async fn partition_works_while_other_shards_are_down() {
     assert_eq!(database.close_session(closed).await, Ok(()));
     sleep(Duration::from_secs(3)).await;
     assert_eq!(database.count(all).await, Ok(98));
+    assert_eq!(database.close_session(closed).await, Ok(()), "a repeat");
 }
 
 #[tokio::test(start_paused = true)]
