@@ -51,6 +51,9 @@ const SPARE_ROWS: usize = 16;
 /// Each small result lowers the largest recent one by this fraction.
 const DECAY_DIVISOR: u64 = 16;
 
+/// The writes with results of unknown size that fill the room in a cluster, unless more largest values fit into it.
+const UNKNOWN_WRITES: u64 = 32;
+
 /// The appends to one key that run at the same time.
 const APPENDS_PER_KEY: usize = 16;
 
@@ -244,10 +247,22 @@ impl PendingResults {
         let rows = 2 * (demand.value_rows + demand.key_rows) + spare_rows;
         let guess = known + (rows * ROW_BYTES).min(VALUE_BYTES_MAX) as u64;
         if has_unknown {
-            guess.max(self.largest.load(Ordering::Relaxed))
+            guess.max(self.least_of_unknown(demand.is_write && database.shards().is_replicated()))
         } else {
             guess
         }
+    }
+
+    /// The least estimate for a result of unknown size. That of a `forwarded_write` is a copy, which cannot be refused
+    /// any more. A burst of them is admitted before the first one tells its size.
+    fn least_of_unknown(&self, forwarded_write: bool) -> u64 {
+        let share = u64::from(self.units) * UNIT_BYTES / UNKNOWN_WRITES;
+        let floor = if forwarded_write {
+            share.min(VALUE_BYTES_MAX as u64)
+        } else {
+            0
+        };
+        floor.max(self.largest.load(Ordering::Relaxed))
     }
 
     async fn take_room<S: Shards>(
@@ -355,6 +370,17 @@ mod tests {
             }
         }
         panic!("nothing is refused");
+    }
+
+    #[test]
+    fn first_forwarded_writes_already_take_room() {
+        for (limit, least) in [(16 * MIB, MIB / 2), (1024 * MIB, 4 * MIB)] {
+            let results = PendingResults::new(limit);
+            assert_eq!(
+                [false, true].map(|it| results.least_of_unknown(it)),
+                [0, least]
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]
