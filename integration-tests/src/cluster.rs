@@ -86,7 +86,7 @@ impl Member {
 impl ProcessCluster {
     /// Starts `count` nodes with four shards, so that transactions need two-phase commit. Waits until they are ready.
     pub async fn start(count: usize) -> Self {
-        Self::start_with(count, &["--shards=4"]).await
+        Self::start_with(count, &["--shards", "4"]).await
     }
 
     /// Starts `count` nodes with `flags`, which should name the shards. Waits until they are ready.
