@@ -109,14 +109,6 @@ groups:
           summary: "The outcomes of {{ $labels.instance }} exceed 90 % of their budget."
           description: "Writes with an id fail when it is full. Acknowledge outcomes, or raise --memory-limit."
 
-      - alert: TranDBOldValuesNearlyFull
-        expr: trandb_old_values_bytes / trandb_old_values_max_bytes > 0.9
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "The old values of snapshots at {{ $labels.instance }} exceed 90 % of their budget."
-          description: "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`."
-
       - alert: TranDBSnapshotsNearlyFull
         expr: >-
           trandb_open_snapshots_bytes / trandb_open_snapshots_max_bytes > 0.9
@@ -126,6 +118,14 @@ groups:
         annotations:
           summary: "The open snapshots at {{ $labels.instance }} exceed 90 % of their limit."
           description: "Exports and initial watches fail at the limit. Find unused ones with `trandb snapshot list`."
+
+      - alert: TranDBOldValuesNearlyFull
+        expr: trandb_old_values_bytes / trandb_old_values_max_bytes > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The old values of snapshots at {{ $labels.instance }} exceed 90 % of their budget."
+          description: "The oldest snapshot is lost when it is full. Find unused ones with `trandb snapshot list`."
 
       - alert: TranDBInFlightNearlyFull
         expr: trandb_in_flight_bytes / trandb_in_flight_max_bytes > 0.9

@@ -238,7 +238,7 @@ impl Lock {
     /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.
     ///
     /// Nothing repeats a failed release. Under a session the key may then stay for as long as that is renewed. Close the
-    /// session, or delete the key on the condition of the lock's [version](Self::version).
+    /// session to free it.
     pub async fn release(self) -> Result<bool, Error> {
         let delete = self.client.delete(&self.key).if_version(self.version);
         let deleted = delete.idempotent().await;
