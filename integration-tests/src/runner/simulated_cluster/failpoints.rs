@@ -110,15 +110,16 @@ impl Failpoints {
             _ => return None,
         };
         let is_delete = |write| matches!(write, &Mutation::Delete { .. });
+        let is_checked = !part.checks.is_empty() && part.checks.len() == part.writes.len();
+        let is_limited = command
+            .extension()
+            .is_some_and(|it| it.predicates.only_keys_of().is_some());
         let kind = if command
             .extension()
             .is_some_and(|it| it.predicates.has_ranges())
         {
             TransactionKind::Range
-        } else if !part.checks.is_empty()
-            && part.checks.len() == part.writes.len()
-            && part.writes.iter().all(is_delete)
-        {
+        } else if (is_limited || is_checked) && part.writes.iter().all(is_delete) {
             TransactionKind::CheckedDeletion
         } else {
             return None;

@@ -101,12 +101,15 @@ impl Shard {
     fn hold(&mut self, prepare: &Prepare, predicates: Option<&Predicates>) {
         let extended = predicates.and_then(|all| self.effective_part(&prepare.part, all));
         let part = extended.as_ref().unwrap_or(&prepare.part);
+        // The deletion of a session also locks the keys that it skips, so that every vote holds a lock.
+        let session = predicates.and_then(Predicates::only_keys_of);
+        let locked = session.map_or(part, |_| &*prepare.part);
         let keys = |keys: &mut dyn Iterator<Item = &Key>| keys.cloned().collect::<Vec<_>>();
         let conditions = predicates.into_iter().flat_map(Predicates::keys);
         let acquired = self.locks.acquire(
             prepare.attempt,
             &keys(&mut part.looked_at().chain(conditions)),
-            &keys(&mut part.changed()),
+            &keys(&mut locked.changed()),
         );
         debug_assert_eq!(acquired, Ok(()), "the keys are free");
         if let Some(predicates) = predicates {
@@ -132,7 +135,7 @@ impl Shard {
             voted_at: self.steady_time(),
             writes: part.writes.clone(),
             first_version,
-            bytes: prepared_bytes(part) + predicates.map_or(0, predicate_lock_bytes),
+            bytes: prepared_bytes(locked) + predicates.map_or(0, predicate_lock_bytes),
         });
     }
 
