@@ -182,8 +182,8 @@ async fn node_rejects_different_shard_count() {
     let mut cluster = ProcessCluster::start(3).await;
     cluster.kill(2);
     let mut flags = cluster.flags(2);
-    flags.retain(|flag| *flag != "--shards=4");
-    flags.extend(["--shards", "3"]);
+    let flag = flags.iter().position(|flag| *flag == "--shards");
+    flags[flag.expect("the cluster names its shards") + 1] = "3";
     let exited = run_to_exit(&flags, &[]).await;
     assert_eq!(exited.code, Some(1), "{}", exited.stderr);
     assert!(exited.stderr.contains("--shards 4"), "{}", exited.stderr);
