@@ -47,6 +47,7 @@ const PRODUCT_DIRS: &[&str] = &[
     "server/config/src/",
     "server/database/src/",
     "server/engine/src/",
+    "server/heap/src/",
     "server/http/src/",
     "server/local/src/",
     "server/security/src/",

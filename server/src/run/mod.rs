@@ -100,6 +100,7 @@ fn runtime(threads: Option<u16>) -> std::io::Result<Runtime> {
 async fn serve(config: &Config) -> anyhow::Result<()> {
     signals::ignore_other_signals()?;
     let limits = config.byte_limits()?;
+    trandb_heap::trim_beyond(limits.memory_limit).context("a thread could not be started")?;
     let directory = config.data.directory()?;
     config.check_load()?;
     let layers = &Layers {
