@@ -18,6 +18,13 @@ import {
 /** No test lasts this long. */
 const LONG = { ttl: 3600 };
 
+test("a session names its partition", async (t) => {
+  const [options, requests] = intercept();
+  const { client } = await start(t, { client: options });
+  await client.session({ ...LONG, partition: "tenant/7/" });
+  assert.deepEqual(requests.at(-1).body, { ...LONG, partition: "tenant/7/" });
+});
+
 test("a session takes its keys with it", async (t) => {
   const server = await start(t);
   const { client } = server;
