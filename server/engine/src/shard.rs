@@ -50,6 +50,7 @@ mod split_copy;
 mod split_guard;
 mod time;
 mod views;
+mod visible;
 
 pub use self::{
     backup::BackupPage,

@@ -39,8 +39,7 @@ impl Shard {
         &self,
         range: &KeyRange,
     ) -> impl DoubleEndedIterator<Item = Entry<'_>> {
-        let entries = self.entries.range(|key| range.locate(key));
-        entries.filter(self.visible_to(None))
+        self.visible_range(None, |key| range.locate(key))
     }
 
     pub(super) fn count_in(&self, range: &KeyRange) -> usize {
@@ -56,10 +55,7 @@ impl Shard {
         if self.visible_share(reader).is_none() {
             return self.entries.count(locate);
         }
-        self.entries
-            .range(locate)
-            .filter(self.visible_to(reader))
-            .count()
+        self.visible_range(reader, &locate).count()
     }
 
     /// The entries that are due at the steady time `now`, without leftovers.

@@ -29,9 +29,7 @@ impl Shard {
             ttl: entry.deadline.map(|deadline| now.time_left(deadline)),
         };
         let rows = self
-            .entries
-            .range(|key| query.locate(key))
-            .filter(self.visible_to(None))
+            .visible_range(None, |key| query.locate(key))
             .filter(|entry| !self.has_expired(*entry, now))
             .map(row);
         if query.reverse {

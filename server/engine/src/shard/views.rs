@@ -286,8 +286,7 @@ impl Shard {
         };
         let changes_in = |range: &KeyRange| changes(range.prefix.starts_with(prefix));
         let entries = |range, reverse| {
-            let present = self.entries.range(move |key| KeyRange::locate(range, key));
-            let present = present.filter(self.visible_to(Some(id)));
+            let present = self.visible_range(Some(id), move |key| KeyRange::locate(range, key));
             let changes = changes_in(range)?;
             Ok(changes
                 .undo_range(range, reverse, present)
@@ -330,15 +329,11 @@ impl Shard {
                 let range = RangeRead::from(listing).range;
                 let changes = changes_in(&range)?;
                 let mut seeker = Seeker::new(changes, &range, listing.reverse);
-                let (as_copy, is_visible) =
-                    (self.as_copy(changes, *opened), self.visible_to(Some(id)));
+                let as_copy = self.as_copy(changes, *opened);
                 ViewReply::List(folders.list(listing, |rest| {
                     let rest = RangeRead::from(rest).range;
-                    let present = self.entries.range(|key| rest.locate(key));
-                    seeker
-                        .first(&rest, present.filter(&is_visible))
-                        .map(&as_copy)
-                        .map(row)
+                    let present = self.visible_range(Some(id), |key| rest.locate(key));
+                    seeker.first(&rest, present).map(&as_copy).map(row)
                 }))
             }
             ViewRead::Count(range) => {
