@@ -92,6 +92,22 @@ fn growth_includes_a_larger_before_image() {
 }
 
 #[test]
+fn snapshot_keeps_no_old_values_of_the_keys_that_it_has_read() {
+    let mut shard = Shard::new(0);
+    let write_all =
+        |shard: &mut Shard| (1..=4).for_each(|length| drop(shard.apply(&put(key(length), 1000))));
+    write_all(&mut shard);
+    let mut cursor = shard.begin_snapshot();
+    for unread in (0..4).rev() {
+        write_all(&mut shard);
+        assert!(shard.next_chunk(&mut cursor, 1000).is_some());
+        assert_eq!(shard.growth(&put(key(1), 1000)), 0);
+        write_all(&mut shard);
+        assert_eq!(shard.bytes(), (4 + unread) * bytes_of(1, 1000));
+    }
+}
+
+#[test]
 fn growth_max_is_the_largest_entry() {
     let value = Value::try_from(vec![0; VALUE_BYTES_MAX]).expect("legal");
     let write = Command::Write(Box::new(TimedWrite {

@@ -318,13 +318,13 @@ fn snapshot_excludes_later_writes() {
         let mut shard = full();
         let mut snapshot = shard.begin_snapshot();
         let mut sent = Vec::new();
-        let mut next = |shard: &Shard| shard.next_chunk(&mut snapshot, 1);
-        sent.extend((0..before).map_while(|_| next(&shard)));
+        let mut next = |shard: &mut Shard| shard.next_chunk(&mut snapshot, 1);
+        sent.extend((0..before).map_while(|_| next(&mut shard)));
         for change in &changes {
             let _ = shard.apply(change);
-            sent.extend(next(&shard));
+            sent.extend(next(&mut shard));
         }
-        sent.extend(std::iter::from_fn(|| next(&shard)));
+        sent.extend(std::iter::from_fn(|| next(&mut shard)));
         assert_eq!(restore(&sent), Ok(Some(full())), "after {before} chunks");
         assert_ne!(shard, full());
     }

@@ -683,7 +683,7 @@ impl StateMachine for ClusterMap {
         Some(self.encode())
     }
 
-    fn next_chunk(&self, snapshot: &mut Option<Vec<u8>>, _: usize) -> Option<Vec<u8>> {
+    fn next_chunk(&mut self, snapshot: &mut Option<Vec<u8>>, _: usize) -> Option<Vec<u8>> {
         snapshot.take()
     }
 

@@ -80,7 +80,7 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
 
     /// Returns the next chunk of a snapshot: about `bytes`, or a single longer item. Returns `None`
     /// after the last chunk and for an invalidated snapshot. Equal states have equal chunks.
-    fn next_chunk(&self, snapshot: &mut Self::Snapshot, bytes: usize) -> Option<Vec<u8>>;
+    fn next_chunk(&mut self, snapshot: &mut Self::Snapshot, bytes: usize) -> Option<Vec<u8>>;
 
     /// Begins to restore the snapshot that is to replace this state.
     fn begin_restore(&self) -> Self::Restorer {
@@ -221,7 +221,7 @@ impl StateMachine for Shard {
         self.bytes()
     }
 
-    fn next_chunk(&self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
+    fn next_chunk(&mut self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
         Shard::next_chunk(self, snapshot, bytes)
     }
 

@@ -208,8 +208,8 @@ impl Shard {
     }
 
     /// The next chunk of a snapshot, which exceeds `bytes` by at most one item. `None` after the
-    /// last chunk, or if another snapshot has begun.
-    pub fn next_chunk(&self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
+    /// last chunk, or if another snapshot has begun. Frees the old values of the chunk's keys.
+    pub fn next_chunk(&mut self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
         if snapshot.is_finished {
             return None;
         }
@@ -239,6 +239,9 @@ impl Shard {
             if chunk.len() >= bytes {
                 break;
             }
+        }
+        if let Some(last) = &snapshot.last_key {
+            self.entries.pass_in_snapshot(last);
         }
         snapshot.checksum = checksum(&chunk[MAGIC.len()..], snapshot.checksum);
         chunk.extend(snapshot.checksum.to_le_bytes());

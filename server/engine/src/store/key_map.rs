@@ -267,6 +267,11 @@ impl KeyMap {
         self.undo_log.begin_snapshot(handle);
     }
 
+    /// Drops the before-images of the keys up to `last`, which the snapshot has read.
+    pub(crate) fn pass_in_snapshot(&mut self, last: &Key) {
+        self.undo_log.pass(last);
+    }
+
     /// Stops recording before-images and drops them.
     pub(crate) fn end_snapshot(&mut self) {
         self.undo_log.end_snapshot();

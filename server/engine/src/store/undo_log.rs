@@ -2,7 +2,8 @@
 //!
 //! The map records the old entry (the before-image) of a key before it changes it. Beginning a
 //! snapshot therefore costs nothing, whatever the size of the map, and the log takes only the
-//! memory of the entries that have changed since, which is [counted](UndoLog::bytes).
+//! memory of the entries that have changed since, which is [counted](UndoLog::bytes). Keys that the
+//! snapshot has [passed](UndoLog::pass) need no before-images.
 
 use std::{
     collections::{BTreeMap, btree_map},
@@ -36,6 +37,14 @@ struct BeforeImages<K, V> {
     entries: BTreeMap<K, Option<V>>,
     /// The memory of the before-images, in bytes. Absent keys are not counted: each has an entry in the map, which is.
     bytes: u64,
+    /// The last key that the snapshot will not read again.
+    passed: Option<K>,
+}
+
+impl<K: Ord, V> BeforeImages<K, V> {
+    fn has_passed(&self, key: &K) -> bool {
+        self.passed.as_ref().is_some_and(|last| key <= last)
+    }
 }
 
 impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
@@ -45,7 +54,20 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
             snapshot: Arc::downgrade(&handle.0),
             entries: BTreeMap::new(),
             bytes: 0,
+            passed: None,
         });
+    }
+
+    /// Drops the before-images of all keys up to `last`, and records no further ones for them.
+    pub(crate) fn pass(&mut self, last: &K) {
+        if let Some(images) = &mut self.0 {
+            let passed = images.entries.extract_if(..=last, |_, _| true);
+            images.bytes -= passed
+                .filter_map(|(_, was)| was)
+                .map(|was| was.bytes())
+                .sum::<u64>();
+            images.passed = Some(last.clone());
+        }
     }
 
     /// Ends the snapshot and frees the memory.
@@ -62,7 +84,9 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
     pub(crate) fn would_record(&self, key: &K) -> bool {
         let images = self.0.as_ref();
         images.is_some_and(|images| {
-            images.snapshot.strong_count() > 0 && !images.entries.contains_key(key)
+            images.snapshot.strong_count() > 0
+                && !images.has_passed(key)
+                && !images.entries.contains_key(key)
         })
     }
 
@@ -71,6 +95,7 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
         match &mut self.0 {
             None => {}
             Some(images) if images.snapshot.strong_count() == 0 => self.0 = None,
+            Some(images) if images.has_passed(key) => {}
             Some(images) => {
                 if let btree_map::Entry::Vacant(vacant) = images.entries.entry(key.clone()) {
                     let was = vacant.insert(was());
@@ -219,6 +244,7 @@ mod tests {
                 };
                 copy.insert(key, value);
                 last = Some(key);
+                map.undo_log.pass(&key);
             }
             prop_assert_eq!(copy, was);
         }

@@ -98,12 +98,11 @@ impl SnapshotTask {
         let begin = move || journal.begin_snapshot(stream, position);
         let mut writer = self.run_blocking(begin).await?;
         loop {
-            let chunk = slot
-                .state
-                .read()
-                .await
-                .shard
-                .next_chunk(&mut cursor, CHUNK_BYTES);
+            let chunk = self
+                .change(slot, |state| {
+                    state.shard.next_chunk(&mut cursor, CHUNK_BYTES)
+                })
+                .await;
             let Some(chunk) = chunk else {
                 return self.run_blocking(move || writer.finish()).await;
             };

@@ -107,12 +107,13 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
                 self.local.snapshot_chunk_bytes,
             );
             let (chunk, rest) = run_blocking(move || {
-                let chunk = machine.with(|applied| applied.state.next_chunk(&mut snapshot, bytes));
+                let chunk =
+                    machine.update(|applied| applied.state.next_chunk(&mut snapshot, bytes));
                 (chunk, snapshot)
             })
             .await;
             snapshot = rest;
-            let Some(chunk) = chunk else {
+            let Ok(Some(chunk)) = chunk else {
                 break;
             };
             let request = RaftRequest::<S>::SnapshotChunk(ChunkHeader {
@@ -229,7 +230,7 @@ mod tests {
             self.0.ended.fetch_add(1, Ordering::Relaxed);
         }
 
-        fn next_chunk(&self, left: &mut usize, _: usize) -> Option<Vec<u8>> {
+        fn next_chunk(&mut self, left: &mut usize, _: usize) -> Option<Vec<u8>> {
             *left = left.checked_sub(1)?;
             Some(vec![0])
         }

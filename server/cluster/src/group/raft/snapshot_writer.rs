@@ -30,9 +30,11 @@ impl<S: StateMachine> Inner<S> {
         while !self.is_shut_down() {
             let next = self
                 .state_machine
-                .with(|applied| applied.state.next_chunk(&mut cursor, DISK_CHUNK_BYTES));
-            let Some(chunk) = next else {
-                return file.finish().await.map(|_| true);
+                .update(|applied| applied.state.next_chunk(&mut cursor, DISK_CHUNK_BYTES));
+            let chunk = match next {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) => return file.finish().await.map(|_| true),
+                Err(_) => break,
             };
             file = run_blocking(move || file.write_chunk(&chunk).map(|()| file)).await?;
         }

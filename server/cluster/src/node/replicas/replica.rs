@@ -274,8 +274,8 @@ impl StateMachine for Replica {
         self.shard.fingerprint().unwrap_or(0)
     }
 
-    fn next_chunk(&self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
-        self.shard.next_chunk(snapshot, bytes)
+    fn next_chunk(&mut self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
+        self.track_memory(|shard| shard.next_chunk(snapshot, bytes))
     }
 
     fn begin_restore(&self) -> ReplicaRestorer {

@@ -19,7 +19,7 @@ impl RunningCopy {
     }
 
     /// Copies a chunk of about `bytes`. Returns the copy after the last one.
-    pub(super) fn step(&mut self, shard: &Shard, bytes: usize) -> Option<Shard> {
+    pub(super) fn step(&mut self, shard: &mut Shard, bytes: usize) -> Option<Shard> {
         let chunk = shard
             .next_chunk(&mut self.cursor, bytes)
             .expect("another chunk");

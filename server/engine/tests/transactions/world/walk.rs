@@ -296,7 +296,7 @@ impl Walk {
         let (id, copy) = self
             .copy
             .get_or_insert_with(|| (next, RunningCopy::begin(&mut shards[usize::from(next.0)])));
-        if copy.step(&shards[usize::from(id.0)], 1).is_some() {
+        if copy.step(&mut shards[usize::from(id.0)], 1).is_some() {
             self.copy = None;
         }
     }
