@@ -34,7 +34,7 @@ pub(super) fn check(memory: &MemoryReport, shards: u16, scenario: &Scenario) -> 
         ("old values", used.old_values, 2 * memory.old_values_max()),
         (
             "all records",
-            used.outcomes + used.aborts + used.short_lived,
+            used.outcomes + used.aborts + used.short_lived + used.finalized,
             used.stored,
         ),
     ] {

@@ -6,6 +6,7 @@
 //! | outcomes with a client's id | an eighth of the limit, within it | further such transactions are refused |
 //! | aborts by id | as much, and a reserve for each shard | further aborts are refused |
 //! | records of other transactions | the free memory, and a reserve | further such transactions are refused |
+//! | records of finalized attempts | as much | refusals come before any attempt, and leave no record |
 //! | open snapshots | a sixteenth of the limit, beside it | further ones are refused |
 //! | old values of snapshots | as much | the oldest snapshot is lost |
 //! | large records beyond the budgets of change logs | one transaction and a reserve, beside the limit | they count as stored data, and are dropped within seconds |
@@ -65,6 +66,7 @@ pub struct MemoryBudget {
     outcomes: atomic::AtomicU64,
     aborts: atomic::AtomicU64,
     short_lived: atomic::AtomicU64,
+    finalized: atomic::AtomicU64,
     old_values: atomic::AtomicU64,
     views: atomic::AtomicU64,
     change_logs: atomic::AtomicU64,
@@ -99,6 +101,16 @@ impl MemoryReport {
         self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max()
     }
 
+    /// Whether transactions are being refused, and the records of finalized attempts have used up their reserve.
+    pub(crate) fn is_short_of_room(&self) -> bool {
+        self.used.finalized >= self.short_lived_reserve()
+            && (self.used.stored >= self.limit || self.has_full_outcomes())
+    }
+
+    fn short_lived_reserve(&self) -> u64 {
+        (self.limit / SHORT_LIVED_DIVISOR).max(OUTCOME_RESERVE_BYTES)
+    }
+
     /// The pool for open snapshots.
     pub fn views_max(&self) -> u64 {
         self.old_values_max().max(VIEW_BYTES_MIN)
@@ -131,7 +143,7 @@ impl MemoryReport {
         } else {
             RetainedRoom::Nothing
         };
-        let reserve = (self.limit / SHORT_LIVED_DIVISOR).max(OUTCOME_RESERVE_BYTES);
+        let reserve = self.short_lived_reserve();
         let short_lived = if !is_full || self.used.short_lived < reserve {
             ShortLivedRoom::All
         } else if self.used.short_lived < 2 * reserve {
@@ -180,6 +192,7 @@ impl MemoryBudget {
             stored: AtomicU64::new(0),
             outcomes: atomic::AtomicU64::default(),
             short_lived: atomic::AtomicU64::default(),
+            finalized: atomic::AtomicU64::default(),
             old_values: atomic::AtomicU64::default(),
             change_logs: atomic::AtomicU64::default(),
             aborts: atomic::AtomicU64::default(),
@@ -208,6 +221,7 @@ impl MemoryBudget {
             stored: self.used(),
             outcomes: load(&self.outcomes),
             short_lived: load(&self.short_lived),
+            finalized: load(&self.finalized),
             old_values: load(&self.old_values),
             aborts: load(&self.aborts),
             views: load(&self.views),
@@ -279,6 +293,7 @@ impl MemoryBudget {
         }
         adjust(&self.outcomes, before.outcomes, after.outcomes);
         adjust(&self.short_lived, before.short_lived, after.short_lived);
+        adjust(&self.finalized, before.finalized, after.finalized);
         adjust(&self.old_values, before.old_values, after.old_values);
         adjust(&self.change_logs, before.change_log, after.change_log);
         adjust(&self.aborts, before.aborts, after.aborts);
@@ -349,6 +364,7 @@ mod tests {
             aborts: 5 * n,
             views: 6 * n,
             large_changes: 7 * n,
+            finalized: 8 * n,
         };
         memory.record(MemoryUse::default(), used(6));
         assert_eq!(

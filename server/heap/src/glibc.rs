@@ -41,6 +41,7 @@ impl Trimmer {
         }
     }
 
+    #[expect(clippy::disallowed_methods, reason = "a thread of its own")]
     pub(crate) fn run(mut self) -> ! {
         loop {
             sleep(self.check().max(CHECK_INTERVAL_MIN));

@@ -69,14 +69,23 @@ fn load(directory: &DataDir, fsync: Fsync, config: &node::Config) -> anyhow::Res
     Ok(stored)
 }
 
-/// Logs that the node has joined, and warns of a `--partition` that its cluster can never adopt.
+/// Logs that the node has joined, and warns of a `--partition` that its cluster does not have.
 pub fn log_joined(config: &Config, node: &node::Node) {
     info!("joined the cluster");
-    if let Some(map) = node
+    let flag = config.partitioning();
+    match node
         .map()
-        .filter(|map| !map.accepts_partitioning(&config.partitioning()))
+        .filter(|map| !flag.is_empty() && flag != *map.partitioning())
     {
-        warn!(partitions = %map.partitioning(), "--partition has no effect: the cluster keeps its own partitions");
+        Some(map) if map.accepts_partitioning(&flag) => {
+            warn!(
+                "--partition has no effect on an existing cluster: name the patterns in the first `trandb cluster reshard`"
+            );
+        }
+        Some(map) => {
+            warn!(partitions = %map.partitioning(), "--partition has no effect: the cluster keeps its own partitions");
+        }
+        None => {}
     }
 }
 

@@ -138,7 +138,7 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
     bytes(
         "short_lived",
         "Stored bytes of the records that other transactions keep for seconds",
-        memory.used.short_lived,
+        memory.used.short_lived + memory.used.finalized,
     );
     bytes(
         "old_values",

@@ -81,6 +81,7 @@ pub(super) fn start<S: Shards>(
     let mut coordinator = Coordinator::paused(transaction, shards, attempt, time_limit, now);
     let has_to_prepare =
         refusal.is_none() && (plan.precheck || !services.doubtful_shards(&coordinator).is_empty());
+    let deadline = (refusal != Some(Input::Timeout)).then_some(deadline);
     let effects = if has_to_prepare {
         Vec::new()
     } else {
@@ -88,7 +89,7 @@ pub(super) fn start<S: Shards>(
     };
     let is_within_one_shard = coordinator.is_within_one_shard();
     let machine = Machine::Coordinator(Box::new(coordinator), policy);
-    let mut driver = Driver::new(Arc::clone(services), machine, Some(deadline));
+    let mut driver = Driver::new(Arc::clone(services), machine, deadline);
     if has_to_prepare {
         driver.prepare_attempt(
             plan,

@@ -7,6 +7,8 @@
 //! - `driver` runs one coordinator or resolver to its end.
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
 //! - `size_check` refuses a transaction that is far too large, before it runs.
+//! - `early_refusal` keeps refused transactions from filling the memory with their records.
+//! - `deletion_turns` limits the keys that deletions of ranges lock at the same time.
 //! - `down_shards` keeps a transaction from locking some shards while another one is down.
 //! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
@@ -20,8 +22,10 @@
 //! task.
 
 mod context;
+mod deletion_turns;
 mod down_shards;
 mod driver;
+mod early_refusal;
 mod hot_keys;
 mod optimistic_read;
 mod pending_acks;
@@ -55,7 +59,9 @@ use trandb_trace::Instrument as _;
 pub use self::context::TransactionContext;
 pub(crate) use self::queue_place::QueuePlace;
 use self::{
+    deletion_turns::{DeletionTurns, large_deletion_bytes},
     driver::{Completion, Progress},
+    early_refusal::FullHomes,
     pending_acks::PendingAcks,
     services::Services,
 };
@@ -188,6 +194,8 @@ pub(crate) struct Transactions<S> {
     context: Arc<TransactionContext>,
     services: Arc<Services<S>>,
     pending_acks: PendingAcks,
+    full_homes: FullHomes,
+    deletion_turns: DeletionTurns,
     in_doubt: AtomicU64,
 }
 
@@ -199,6 +207,8 @@ impl<S: Shards> Transactions<S> {
             shards,
             context,
             pending_acks: PendingAcks::default(),
+            full_homes: FullHomes::default(),
+            deletion_turns: DeletionTurns::default(),
             in_doubt: AtomicU64::new(0),
         }
     }
@@ -215,6 +225,18 @@ impl<S: Shards> Transactions<S> {
 
     /// See [`Database::transact`](crate::Database::transact). With a `refusal` no attempt runs.
     pub(crate) async fn run(
+        &self,
+        spec: TransactionSpec,
+        refusal: Option<Input>,
+    ) -> Result<Committed, Error> {
+        if self.shards.memory().is_short_of_room() {
+            // Boxed, so that other transactions reserve no space for this future.
+            return Box::pin(self.run_or_refuse(spec, refusal)).await;
+        }
+        self.run_admitted(spec, refusal).await
+    }
+
+    async fn run_admitted(
         &self,
         mut spec: TransactionSpec,
         mut refusal: Option<Input>,
@@ -250,22 +272,23 @@ impl<S: Shards> Transactions<S> {
         if spec.id.is_some() && speaks(&*self.shards, protocol::NODE_BUDGETS) {
             spec.body = spec.body.noting_outcome();
         }
+        let now = self.context.now();
         if refusal.is_none()
-            && let Some(check) =
-                SizeCheck::new(&spec.body, self.shards.layout(), self.context.now())
+            && let Some(check) = SizeCheck::new(&spec.body, self.shards.layout(), now)
         {
-            let began = tokio::time::Instant::now();
             // Boxed, so that other transactions reserve no space for this future.
-            let checked = Box::pin(tokio::time::timeout(
-                spec.timeout / 2,
-                self.services.check_size(&check),
-            ));
-            refusal = checked.await.unwrap_or_default();
-            spec.timeout = spec
-                .timeout
-                .saturating_sub(began.elapsed())
-                .max(spec.timeout / 2);
+            let checked = Box::pin(self.services.check_size(&check));
+            refusal = within_half(&mut spec.timeout, checked).await.flatten();
         }
+        let _turn = if refusal.is_none()
+            && let Some(bytes) = large_deletion_bytes(&*self.shards, &spec.body, now)
+        {
+            let turn = within_half(&mut spec.timeout, self.deletion_turns.acquire(bytes)).await;
+            refusal = turn.is_none().then_some(Input::Timeout);
+            turn
+        } else {
+            None
+        };
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
             retain_outcome: spec.id.is_some(),
@@ -483,6 +506,14 @@ impl<S: Shards> Transactions<S> {
         }
         self.pending_acks.add(home, transactions);
     }
+}
+
+/// Runs `step` for up to half of the time that is `left`, and subtracts the time that it has taken.
+async fn within_half<T>(left: &mut Duration, step: impl Future<Output = T>) -> Option<T> {
+    let (began, half) = (tokio::time::Instant::now(), *left / 2);
+    let result = tokio::time::timeout(half, step).await;
+    *left = left.saturating_sub(began.elapsed()).max(half);
+    result.ok()
 }
 
 /// Converts the coordinator's answer. The last error of a shard supplies the memory figures.

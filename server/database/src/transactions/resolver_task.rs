@@ -59,6 +59,7 @@ impl<S: Shards> Transactions<S> {
 
     /// Runs one round over all shards, and counts the attempts in doubt.
     pub(crate) async fn run_resolver_once(&self) {
+        self.forget_full_homes();
         self.resolve_older_than(RESOLVE_AFTER_MS).await;
     }
 

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartSize {
     /// The values and rows that it returns, and the keys that its ranges delete, in bytes.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
     /// The number of keys in each range that is deleted, or read without a limit.
-    pub(crate) keys: Vec<u64>,
+    pub keys: Vec<u64>,
 }
 
 impl PartSize {

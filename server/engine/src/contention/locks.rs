@@ -4,7 +4,10 @@
 //! and keeps out writers of all its keys, present or not (I17). The table never waits: callers
 //! retry. It is almost always empty, and a lookup then costs one comparison.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Included, Unbounded},
+};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange};
@@ -172,8 +175,15 @@ impl LockTable {
     }
 
     fn locks_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Lock> {
-        let locks = self.by_key.iter();
-        locks.filter_map(|(key, lock)| range.contains(key).then_some(lock))
+        let prefix = Key::new(&range.prefix).ok();
+        let least = [&prefix, &range.start, &range.after]
+            .into_iter()
+            .flatten()
+            .max();
+        self.by_key
+            .range::<Key, _>((least.map_or(Unbounded, Included), Unbounded))
+            .take_while(|(key, _)| range.locate(key.as_bytes()).is_le())
+            .filter_map(|(key, lock)| range.contains(key).then_some(lock))
     }
 
     fn range_holders<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = AttemptId> + 'a {

@@ -26,12 +26,14 @@ const VIEW_BYTES_MAX: u64 = 2_560;
 pub struct MemoryUse {
     /// All that counts against the memory limit: see [`Shard::bytes`].
     pub stored: u64,
-    /// The part of `stored` that the outcomes of transactions with a client's id take.
+    /// The part of `stored` that the outcomes of transactions with a client's id take, without a split's copies.
     pub outcomes: u64,
     /// The part of `stored` that aborts by id take.
     pub aborts: u64,
     /// The part of `stored` that the records of other transactions take, until their attempts expire.
     pub short_lived: u64,
+    /// The part of `stored` that the records of finalized attempts take, until they expire.
+    pub finalized: u64,
     /// The before-images of views.
     pub old_values: u64,
     /// The views themselves.
@@ -48,9 +50,10 @@ impl Shard {
         let (records, change_log) = (self.outcomes.sizes(), self.change_log_bytes());
         MemoryUse {
             stored: self.bytes(),
-            outcomes: records.noted + records.unnoted,
+            outcomes: records.noted + records.unnoted - self.copied_outcome_bytes(),
             aborts: records.aborts,
             short_lived: records.short_lived,
+            finalized: self.attempts.finalized_bytes(),
             old_values: self.view_bytes(),
             views: self.views.len() as u64 * VIEW_BYTES_MAX,
             change_log,
@@ -172,7 +175,8 @@ impl Shard {
                 } else {
                     bytes
                 };
-                let has_room = self.attempts.bytes() + needed <= limits::PREPARED_RESERVE_BYTES;
+                let has_room =
+                    self.attempts.prepared_bytes() + needed <= limits::PREPARED_RESERVE_BYTES;
                 if has_room { 0 } else { bytes }
             }
             Command::Commit(commit) if self.outcomes.is_decided(commit.transaction) => 0,

@@ -491,6 +491,12 @@ mod tests {
         assert_eq!(last, Reply::Finalized, "one place is left");
         let overloaded = Reply::Refused(Refusal::Overloaded);
         let more = others + 1;
+        let delete = writes(vec![Mutation::Delete { key: key("b") }]);
+        assert_eq!(
+            shard.growth(&prepare(more, delete)),
+            0,
+            "the reserve is free"
+        );
         let other = writes(vec![put("b", "1")]);
         assert_eq!(shard.apply(&prepare(more, other.clone())), overloaded);
         assert_eq!(shard.apply(&finalize(more, Decision::Abort)), overloaded);

@@ -88,6 +88,18 @@ impl Shard {
         self.outcomes.sizes().unpartitioned
     }
 
+    /// The memory of the outcomes that another shard has too, in bytes. Only that shard pays for them from the budget
+    /// for outcomes, so that a split takes no room from new ones.
+    pub(super) fn copied_outcome_bytes(&self) -> u64 {
+        if self.is_unconfirmed() {
+            self.outcomes.sizes().noted
+        } else if self.share().is_some_and(|share| share.shard.0 > 0) {
+            self.unpartitioned_outcome_bytes()
+        } else {
+            0
+        }
+    }
+
     /// The stage of the split that the shard takes part in, if there is one.
     pub fn split_stage(&self) -> Option<SplitStage> {
         let Splits {

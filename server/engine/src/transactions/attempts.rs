@@ -67,7 +67,15 @@ pub(crate) struct Attempts {
 impl Attempts {
     /// The memory of all attempts, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.prepared_bytes + self.finalized.len() as u64 * FINALIZED_BYTES
+        self.prepared_bytes + self.finalized_bytes()
+    }
+
+    pub(crate) fn prepared_bytes(&self) -> u64 {
+        self.prepared_bytes
+    }
+
+    pub(crate) fn finalized_bytes(&self) -> u64 {
+        self.finalized.len() as u64 * FINALIZED_BYTES
     }
 
     /// Whether [`ATTEMPTS_MAX`] is reached.

@@ -18,10 +18,12 @@ use trandb_database::{
     transactions::{Committed, Error, TransactionContext, TransactionSpec},
     watch::Selection,
 };
-use trandb_engine::{Condition, Query, QueryReply, ShardId, TransactionOps, ValidTransaction};
+use trandb_engine::{
+    Condition, Mutation, Query, QueryReply, ShardId, TransactionOps, ValidTransaction,
+};
 use trandb_local::{LocalShards, MemoryBudget};
 
-use super::harness::{Harness, TIMEOUT, key, put, transaction, value, write_to_all_shards};
+use super::harness::{Harness, TIMEOUT, key, keys, put, transaction, value, write_to_all_shards};
 
 async fn put_with_id(harness: &Harness, id: u128, shard: u16) -> Result<Committed, Error> {
     let writes = vec![put(&key("k", shard), "v")];
@@ -57,6 +59,67 @@ async fn busy_shard_takes_the_whole_budget_for_outcomes_and_stops_no_other() {
     harness.run_for_seconds(15).await;
     let used = harness.memory().report().used.outcomes;
     assert!((1..1_000).contains(&used), "{used}");
+}
+
+/// Enough attempts over three shards for records of 5 MiB.
+const FLOOD: u128 = 16_000;
+
+async fn write_everywhere(harness: &Harness, id: u128, text: &str) -> Result<Committed, Error> {
+    let id = Some(TransactionId(id));
+    harness
+        .0
+        .transact(TransactionSpec {
+            id,
+            ..write_to_all_shards(text)
+        })
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_without_room_for_their_outcome_do_not_fill_the_memory() {
+    let harness = Harness::with_memory(5 << 20);
+    for id in 0..FLOOD {
+        let written = write_everywhere(&harness, id, "v").await;
+        assert!(
+            matches!(written, Ok(_) | Err(Error::Overloaded)),
+            "{written:?}"
+        );
+    }
+    assert!(write_everywhere(&harness, 0, "v").await.is_ok(), "a repeat");
+    assert!(
+        put_with_id(&harness, FLOOD, 1).await.is_ok(),
+        "another home"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn transactions_without_memory_stay_within_the_reserve_for_their_records() {
+    let harness = Harness::with_memory(1 << 20);
+    write_everywhere(&harness, 0, "v").await.expect("room");
+    // The participants vote, since only the home lacks memory.
+    let large = put(&key("large", 0), &"v".repeat(1 << 20));
+    let with_others = |first| {
+        let writes = vec![first, put(&key("b", 1), "v"), put(&key("c", 2), "v")];
+        TransactionSpec {
+            id: None,
+            ..transaction(Vec::new(), Vec::new(), writes)
+        }
+    };
+    for _ in 0..2 * FLOOD {
+        let refused = harness.0.transact(with_others(large.clone())).await;
+        assert!(
+            matches!(refused, Err(Error::MemoryFull { .. })),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(harness.memory().report().used.finalized >> 20, 4);
+    assert!(write_everywhere(&harness, 0, "v").await.is_ok(), "a repeat");
+    let deletes = keys().map(|key| Mutation::Delete { key }).into();
+    let deletion = TransactionSpec {
+        id: None,
+        ..transaction(Vec::new(), Vec::new(), deletes)
+    };
+    harness.0.transact(deletion).await.expect("deletes go on");
 }
 
 #[tokio::test(start_paused = true)]

@@ -107,12 +107,13 @@ const COPY_FAILS: Check = Check::problem(
 );
 const TOO_FEW_SHARDS: Check = Check::warning(
     "too_few_shards",
-    "Double the shards with `trandb cluster reshard`, so that more nodes can share the data.",
+    "Double the shards with `trandb cluster reshard`, so that more nodes can share the data. Only the doubling of \
+     a single shard can set --partition.",
 );
 const LARGE_SHARD: Check = Check::warning(
     "too_few_shards",
     "Raise --memory-limit. Or add as many nodes as a shard has replicas, and then double the shards with \
-     `trandb cluster reshard`.",
+     `trandb cluster reshard`. Only the doubling of a single shard can set --partition.",
 );
 const UNEVEN_SHARDS: Check = Check::warning(
     "uneven_shards",

@@ -92,7 +92,7 @@ impl ProblemKind {
                  is a backup: stop its client."
             }
             Self::ReshardingStalled(SplitObstacle::NoRoom(_)) => {
-                "Delete keys, raise --memory-limit, or free disk space."
+                "Delete keys, raise --memory-limit, add nodes, or free disk space."
             }
             Self::ReshardingStalled(SplitObstacle::AbortsFull) => {
                 "Each abort expires after ten minutes. Wait for that, and stop clients that abort many transactions."

@@ -13,6 +13,9 @@ use crate::{
     node_health::SplitObstacle,
 };
 
+/// The copies of the outcomes from before the partitions may take this multiple of the pool for outcomes.
+const COPIED_OUTCOME_POOLS: u64 = 2;
+
 impl Resharder {
     /// Whether the next split of `layout` may begin. The previous one must have left nothing, so that only half of one
     /// shard is in memory twice. The child must answer, and have enough voters.
@@ -52,9 +55,7 @@ impl Resharder {
         }
         // It also gets each outcome from before the partitions. After the first split these only expire.
         let outcomes = parent.read_with(|replica| replica.shard().unpartitioned_outcome_bytes());
-        if layout.has_split()
-            && outcomes > 0
-            && memory.used.outcomes + outcomes > memory.outcomes_max() / 2
+        if outcomes * u64::from(layout.count().get()) > COPIED_OUTCOME_POOLS * memory.outcomes_max()
         {
             return Err(SplitObstacle::OutcomesFull);
         }

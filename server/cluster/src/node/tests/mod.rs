@@ -13,6 +13,7 @@ mod members;
 mod moves;
 mod network;
 mod partitions;
+mod range_deletions;
 mod recovery;
 mod resharding;
 mod sessions;

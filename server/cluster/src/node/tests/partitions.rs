@@ -260,8 +260,16 @@ async fn outcomes_from_before_the_patterns_answer_repeats() {
         versions
     };
     let first = send_all().await;
+    sleep(Duration::from_secs(1)).await;
+    let used_budget = || cluster.node(0).memory_report().used.outcomes;
+    let before = used_budget();
     cluster.double_tenants(4).await;
     assert_eq!(send_all().await, first);
+    assert_eq!(
+        used_budget(),
+        before,
+        "the copies take no room from new outcomes"
+    );
 }
 
 #[tokio::test(start_paused = true)]

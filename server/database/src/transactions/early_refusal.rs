@@ -1,0 +1,90 @@
+//! Refuses a transaction before its first attempt, if it would only be refused later.
+//!
+//! Each shard of an attempt keeps a record of it for a while (I5), also after a refusal. Refusals may come at any rate,
+//! so their records could fill the memory. Once such records exceed a reserve, a node foresees the refusals.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use trandb_common::limits::LOCK_WAIT_MAX;
+use trandb_engine::{Input, Mutation, ShardId};
+
+use super::{Committed, Error, TransactionSpec, Transactions};
+use crate::{
+    Shards,
+    shards::{ShardQueries as _, in_one_layout},
+    sync::Instant,
+};
+
+/// The homes that had no room for their last outcome. Other homes may still have their share of a full budget.
+#[derive(Debug, Default)]
+pub(super) struct FullHomes(Mutex<BTreeSet<ShardId>>);
+
+impl FullHomes {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<ShardId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<S: Shards> Transactions<S> {
+    /// Runs a transaction on a node that [is short of room](crate::memory::MemoryReport::is_short_of_room).
+    pub(super) async fn run_or_refuse(
+        &self,
+        spec: TransactionSpec,
+        refusal: Option<Input>,
+    ) -> Result<Committed, Error> {
+        let home = spec.id.map(|_| spec.body.home(self.shards.layout()));
+        if let Some(error) = self.foresee_refusal(&spec, home)
+            && self.is_new(&spec).await
+        {
+            return Err(error);
+        }
+        let result = self.run_admitted(spec, refusal).await;
+        if result == Err(Error::Overloaded) {
+            self.full_homes.lock().extend(home);
+        }
+        result
+    }
+
+    /// Lets each home prove again that it is full.
+    pub(super) fn forget_full_homes(&self) {
+        if !self.shards.memory().is_short_of_room() {
+            self.full_homes.lock().clear();
+        }
+    }
+
+    /// `home` is the shard that would retain the outcome.
+    fn foresee_refusal(&self, spec: &TransactionSpec, home: Option<ShardId>) -> Option<Error> {
+        let memory = self.shards.memory();
+        if memory.has_full_outcomes()
+            && home.is_some_and(|home| self.full_homes.lock().contains(&home))
+        {
+            return Some(Error::Overloaded);
+        }
+        let (limit, used) = (memory.limit, memory.used.stored);
+        let sets_values = spec
+            .body
+            .operations()
+            .writes
+            .iter()
+            .any(Mutation::sets_value);
+        let has_participants = || spec.body.parts(self.shards.layout()).len() > 1;
+        (used >= limit && sets_values && has_participants())
+            .then_some(Error::MemoryFull { limit, used })
+    }
+
+    /// Whether the transaction is certainly no repeat, which would be answered from its outcome (I23).
+    async fn is_new(&self, spec: &TransactionSpec) -> bool {
+        let Some(id) = spec.id else {
+            return true;
+        };
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+        let status = in_one_layout(&*self.shards, |layout| {
+            self.shards
+                .transaction_status(spec.body.home(layout), id, deadline)
+        });
+        status.await == Ok(None)
+    }
+}
