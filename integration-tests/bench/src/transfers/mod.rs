@@ -5,7 +5,7 @@
 //! checks their versions. Its latency includes all attempts. The total of the accounts is checked
 //! after every window.
 //!
-//! A default cluster has goals. A cluster with four shards has floors, which guard two-phase commit.
+//! Each case has a floor for a default cluster, and one for four shards, which guards two-phase commit.
 
 mod generator;
 
@@ -54,12 +54,12 @@ struct Case {
 }
 
 const CASES: [Case; 6] = [
-    Case::new(Method::ReadThenWrite, 1000, 1, [2.2, 0.9]),
-    Case::new(Method::ReadThenWrite, 1000, 32, [4.0, 0.9]),
-    Case::new(Method::ReadThenWrite, 10, 8, [3.0, 0.55]),
-    Case::new(Method::ReadThenWrite, 10, 32, [3.0, 0.5]),
-    Case::new(Method::ReadThenWrite, 2, 32, [3.0, 2.0]),
-    Case::new(Method::OneRequest, 10, 32, [3.0, 2.8]),
+    Case::new(Method::ReadThenWrite, 1000, 1, [1.3, 0.9]),
+    Case::new(Method::ReadThenWrite, 1000, 32, [2.4, 0.9]),
+    Case::new(Method::ReadThenWrite, 10, 8, [1.8, 0.55]),
+    Case::new(Method::ReadThenWrite, 10, 32, [2.0, 0.5]),
+    Case::new(Method::ReadThenWrite, 2, 32, [1.6, 2.0]),
+    Case::new(Method::OneRequest, 10, 32, [12.0, 2.8]),
 ];
 
 /// A measured cluster of TranDB.
