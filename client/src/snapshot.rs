@@ -151,7 +151,10 @@ impl Snapshot {
                 }
                 Ok(values)
             };
-            let values = self.client.send(None, Effect::Read, request, read).await?;
+            let values = self
+                .client
+                .send(batch.first(), Effect::Read, request, read)
+                .await?;
             entries.extend(values.iter().map(|row| {
                 Some(Entry {
                     value: row.value()?,

@@ -349,6 +349,12 @@ impl Client {
         let request = post_request(&request, Effect::Read)?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
+        if let Some(first) = predicates.range_reads.first() {
+            return self
+                .sender
+                .send_for_prefix(&first.range.prefix, Effect::Read, request, read)
+                .await;
+        }
         self.send(operations.reads.first(), Effect::Read, request, read)
             .await
     }

@@ -4,7 +4,7 @@ use std::{num::NonZeroU16, time::Duration};
 
 use serde_json::json;
 use tokio::{task::yield_now, time::advance};
-use trandb_client::{Client, Key, Outcome};
+use trandb_client::{Client, Key, KeyRange, Outcome};
 use trandb_common::ErrorCode;
 
 use crate::scripted::{Script, Step, found, problem, respond, written};
@@ -71,17 +71,23 @@ async fn requests_of_a_partition_go_to_its_leader() {
         &["content-type: application/json"],
         r#"{"keys":[],"next":null}"#,
     );
-    let (script, client) = client(two_leaders(), (0..8).map(|_| found()).chain([page])).await;
+    let rest = [page, problem(ErrorCode::MalformedBody)];
+    let (script, client) = client(two_leaders(), (0..8).map(|_| found()).chain(rest)).await;
     for number in 0..8 {
         client.get(format!("t/7/{number}")).await.expect("a value");
     }
     client.list("t/7/orders/").await.expect("a page");
+    client
+        .begin()
+        .get_range(KeyRange::prefix("t/7/"))
+        .await
+        .expect_err("refused by the script");
     let shard = Key::new("t/7/")
         .expect("legal")
         .shard(NonZeroU16::new(2).expect("not 0"));
     assert_eq!(
         script.order()[2..],
-        ["b", "c"][usize::from(shard)].repeat(9)
+        ["b", "c"][usize::from(shard)].repeat(10)
     );
 }
 
