@@ -136,6 +136,27 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
 }
 
 #[test]
+fn response_to_a_write_waits_by_its_encoded_size() {
+    let server = Server::new(&["--in-flight-limit", "8MiB"]);
+    // JSON takes six bytes for each byte of these keys.
+    let put = |number| json!({"op": "put", "key": format!("{}{number}", "\u{1}".repeat(1_000)), "text": ""});
+    let writes: Vec<_> = (0..60).map(put).collect();
+    server.send(&post("/transactions", &json!({"writes": writes})), 200);
+    let request = post(
+        "/transactions",
+        &json!({"reads": [{"prefix": ""}], "writes": [{"op": "delete", "key": "none"}]}),
+    );
+    let mut readers = JoinSet::new();
+    server.1.block_on(async {
+        for _ in 0..40 {
+            readers.spawn(server.0.start_request(&request));
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+    assert_eq!(server.0.app.in_flight().used() / MIB as u64, 8);
+}
+
+#[test]
 fn account_covers_outcomes_old_values_and_change_logs() {
     const KEYS: u128 = 1_500;
     let server = Server::new(&["--memory-limit", "1GiB", "--shards", "1"]);

@@ -14,10 +14,11 @@ use crate::{
     commit_request::Format,
     in_flight::{InFlightBytes, Permit},
     rejection::Rejection,
+    results::SMALL_RESPONSE_BYTES,
     upload,
 };
 
-/// Serializes the response to a request that has taken effect. Its bytes count as in flight, even above the limit.
+/// Serializes the small response to a request that has taken effect. Its bytes count as in flight, even above the limit.
 pub fn encode_response(
     in_flight: &Arc<InFlightBytes>,
     format: Format,
@@ -26,6 +27,32 @@ pub fn encode_response(
     let bytes = serialize(format, body);
     let permit = in_flight.force_acquire(bytes.len() as u64);
     buffered_response(format, bytes, permit)
+}
+
+/// Serializes the response to a write, which waits for [its turn](InFlightBytes::in_turn) if it is large. It has at
+/// least `bytes_min`. Small rows and escapes can make it ten times as large, so its real size decides.
+pub async fn encode_write_response<T: Serialize>(
+    in_flight: &Arc<InFlightBytes>,
+    format: Format,
+    bytes_min: u64,
+    make_body: impl FnOnce() -> T,
+) -> Response<ResponseBody> {
+    if bytes_min > SMALL_RESPONSE_BYTES {
+        let encode = || encode_response(in_flight, format, &make_body());
+        return in_flight.in_turn(bytes_min, encode).await;
+    }
+    let body = make_body();
+    let bytes = serialize(format, &body);
+    let size = bytes.len() as u64;
+    if size <= SMALL_RESPONSE_BYTES || in_flight.has_room(bytes.len()) {
+        in_flight.results().record(bytes_min);
+        return buffered_response(format, bytes, in_flight.force_acquire(size));
+    }
+    // No budget would pay for them during the wait.
+    drop(bytes);
+    in_flight
+        .in_turn(size, move || encode_response(in_flight, format, &body))
+        .await
 }
 
 /// Serializes the response to a read, if the limit of bytes in flight has room for it.

@@ -20,7 +20,7 @@ use trandb_http::{
     RequestBody, ResponseBody,
     commit::{response, result_bytes},
     commit_request::{Format, parse_body, parse_commit_head, reject_query},
-    encode::{encode_read_response, encode_response},
+    encode::{encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
     rejection::{Rejection, with_receipt},
@@ -105,8 +105,8 @@ pub(super) async fn commit<S: Shards>(
     let response = match committed {
         Ok(committed) if has_id || body.has_writes() => {
             let bytes = result_bytes(&committed);
-            let encode = || encode_response(in_flight, head.format, &response(&body, committed));
-            Ok(in_flight.in_turn(bytes, encode).await)
+            let make_body = || response(&body, committed);
+            Ok(encode_write_response(in_flight, head.format, bytes, make_body).await)
         }
         Ok(committed) => encode_read_response(in_flight, head.format, &response(&body, committed)),
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
