@@ -157,6 +157,25 @@ fn response_to_a_write_waits_by_its_encoded_size() {
 }
 
 #[test]
+fn refused_read_makes_no_response() {
+    let server = Server::new(&["--in-flight-limit", "8MiB"]);
+    server.send(&Request::put("/keys/large", vec![b'v'; MIB]), 200);
+    let _slow_readers = server.0.app.in_flight().force_acquire(8 << 20);
+    for request in [
+        Request::get("/values?key=large"),
+        Request::get("/values?prefix=l"),
+        post("/transactions", &json!({"reads": [{"key": "large"}]})),
+    ] {
+        let heap = measure(|| drop(server.send(&request, 503)));
+        assert!(
+            heap.bytes_total < MIB as u64,
+            "{}: {heap:?}",
+            request.target
+        );
+    }
+}
+
+#[test]
 fn account_covers_outcomes_old_values_and_change_logs() {
     const KEYS: u128 = 1_500;
     let server = Server::new(&["--memory-limit", "1GiB", "--shards", "1"]);

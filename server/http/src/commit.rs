@@ -39,13 +39,16 @@ pub fn range_page(page: Page) -> RangePage {
 
 /// The size of the keys and values that a transaction returns, in bytes.
 pub fn result_bytes(committed: &Committed) -> u64 {
-    let reads = committed
-        .reads
-        .iter()
-        .flatten()
-        .flatten()
-        .map(|found| found.value.len());
-    let rows = committed.ranges.pages.iter().flat_map(|page| &page.rows);
+    read_bytes(
+        committed.reads.as_deref().unwrap_or_default(),
+        &committed.ranges.pages,
+    )
+}
+
+/// The size of the values that a read has `found`, and of the keys and values of its `pages`, in bytes.
+pub fn read_bytes(found: &[Option<VersionedValue>], pages: &[Page]) -> u64 {
+    let reads = found.iter().flatten().map(|found| found.value.len());
+    let rows = pages.iter().flat_map(|page| &page.rows);
     let rows = rows.map(|row| row.key.as_bytes().len() + row.found.value.len());
     reads.chain(rows).sum::<usize>() as u64
 }

@@ -55,6 +55,20 @@ pub async fn encode_write_response<T: Serialize>(
         .await
 }
 
+/// Refuses a read whose response of at least `bytes_min` has no room, before any work goes into that response.
+pub fn check_room_for_read(
+    in_flight: &Arc<InFlightBytes>,
+    bytes_min: u64,
+) -> Result<(), Rejection> {
+    if in_flight.used() <= in_flight.limit() / 2
+        || in_flight.try_acquire_any_size(bytes_min).is_some()
+    {
+        return Ok(());
+    }
+    in_flight.results().record(bytes_min);
+    Err(upload::overloaded())
+}
+
 /// Serializes the response to a read, if the limit of bytes in flight has room for it.
 pub fn encode_read_response(
     in_flight: &Arc<InFlightBytes>,

@@ -21,9 +21,9 @@ use trandb_database::{
 use trandb_engine::{ListQuery, Page, ValidTransaction, VersionedValue};
 use trandb_http::{
     ResponseBody,
-    commit::{key_value, range_page},
+    commit::{key_value, range_page, read_bytes},
     commit_request::Format,
-    encode::{encode_read_response, encode_response},
+    encode::{check_room_for_read, encode_read_response, encode_response},
     headers,
     list_query::{parse_limit, parse_limit_up_to, parse_range},
     query,
@@ -92,6 +92,7 @@ pub(super) async fn get<S: Shards>(
             (rows.into_iter().map(|row| Some(row?.found)).collect(), None)
         }
     };
+    check_room_for_read(&inner.in_flight, read_bytes(&found, page.as_slice()))?;
     let values = if let Some(page) = page {
         Values::Range(range_page(page))
     } else {

@@ -20,7 +20,7 @@ use trandb_http::{
     RequestBody, ResponseBody,
     commit::{response, result_bytes},
     commit_request::{Format, parse_body, parse_commit_head, reject_query},
-    encode::{encode_read_response, encode_response, encode_write_response},
+    encode::{check_room_for_read, encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
     rejection::{Rejection, with_receipt},
@@ -108,7 +108,10 @@ pub(super) async fn commit<S: Shards>(
             let make_body = || response(&body, committed);
             Ok(encode_write_response(in_flight, head.format, bytes, make_body).await)
         }
-        Ok(committed) => encode_read_response(in_flight, head.format, &response(&body, committed)),
+        Ok(committed) => {
+            check_room_for_read(in_flight, result_bytes(&committed))?;
+            encode_read_response(in_flight, head.format, &response(&body, committed))
+        }
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
     };
     with_receipt(response, receipt)
