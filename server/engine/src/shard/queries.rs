@@ -11,6 +11,9 @@ use crate::{
     store::entry::Entry,
 };
 
+/// The number of due entries that a read scans without a look at the size of its range.
+const FEW_DUE_ENTRIES: usize = 4;
+
 impl Shard {
     /// The size of the value that `key` has now, whatever locks it, in bytes.
     pub fn value_bytes(&self, key: &Key) -> u64 {
@@ -68,9 +71,27 @@ impl Shard {
     /// Whether a key of `range` is due at the reader's time, but not yet at log time. A command with the reader's
     /// time decides whether it has expired.
     pub fn has_undecided_expiry(&self, range: &ListQuery) -> bool {
-        let mut due = self.entries.due(self.to_steady_time(range.now));
         range.now > self.clock
-            && due.any(|entry| !entry.is_due(self.steady_time()) && range.locate(entry.key).is_eq())
+            && self
+                .due_for(range)
+                .any(|entry| !entry.is_due(self.steady_time()))
+    }
+
+    /// The entries of `range` that are due at its reader's time. Scans the range or the due entries, whichever are fewer.
+    fn due_for<'a>(&'a self, range: &'a ListQuery) -> impl Iterator<Item = Entry<'a>> {
+        let (now, locate) = (self.to_steady_time(range.now), |key: &[u8]| {
+            range.locate(key)
+        });
+        let mut due = self.entries.due(now);
+        let is_range_shorter =
+            due.nth(FEW_DUE_ENTRIES).is_some() && due.nth(self.entries.count(locate)).is_some();
+        let by_key = is_range_shorter.then(|| self.visible_range(None, locate));
+        let by_deadline = (!is_range_shorter).then(|| self.due_entries(now));
+        let candidates = by_key
+            .into_iter()
+            .flatten()
+            .chain(by_deadline.into_iter().flatten());
+        candidates.filter(move |entry| entry.is_due(now) && locate(entry.key).is_eq())
     }
 
     fn expiries(&self, range: &ListQuery) -> Expiries {
@@ -78,12 +99,9 @@ impl Shard {
             return Expiries::Undecided;
         }
         let is_backed_up = self.backup_lock().is_some();
-        let is_kept = |entry: Entry<'_>| {
-            range.locate(entry.key).is_eq()
-                && (is_backed_up || self.locks.holder(&entry.to_key()).is_some())
-        };
-        let mut due = self.due_entries(self.to_steady_time(range.now));
-        if (is_backed_up || !self.locks.is_empty()) && due.any(is_kept) {
+        let is_kept =
+            |entry: Entry<'_>| is_backed_up || self.locks.holder(&entry.to_key()).is_some();
+        if (is_backed_up || !self.locks.is_empty()) && self.due_for(range).any(is_kept) {
             Expiries::Kept
         } else {
             Expiries::Certain
@@ -111,8 +129,8 @@ impl Shard {
                     range.locate(key)
                 });
                 let due = self
-                    .due_entries(now)
-                    .filter(|entry| locate(entry.key).is_eq() && self.has_expired(*entry, now));
+                    .due_for(range)
+                    .filter(|entry| self.has_expired(*entry, now));
                 QueryReply::Count((self.count_for(None, locate) - due.count()) as u64)
             }
             Query::DueKeys { now, limit } => {

@@ -18,6 +18,9 @@ pub(super) const READERS_WAIT_MAX: Duration = Duration::from_mins(10);
 /// The entries that one command examines or deletes. Their shard is locked for about a millisecond.
 pub(super) const STEP_ENTRIES: usize = 1024;
 
+/// The expiring entries among which one command looks for leftovers. It takes a few milliseconds.
+const SHELVING_STEP_ENTRIES: usize = 65_536;
+
 /// What a shard knows of the splits that it takes part in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Splits {
@@ -343,6 +346,7 @@ impl Shard {
     fn narrow(&mut self, share: Share, leftovers: Leftovers) {
         self.end_run();
         self.splits.share = Some(share);
+        self.entries.restart_shelving();
         self.splits.leftovers = Some(leftovers);
         let sessions = self.sessions.all().keys().copied();
         for session in sessions
@@ -369,6 +373,11 @@ impl Shard {
         let Some(mut leftovers) = self.splits.leftovers.take() else {
             return Reply::Ack;
         };
+        if let Some(share) = self.share() {
+            let has_moved = |key: &[u8]| !share.contains(key, &self.partitioning);
+            self.entries
+                .shelve_deadlines(SHELVING_STEP_ENTRIES, has_moved);
+        }
         leftovers
             .readers
             .retain(|it| self.views.contains_key(it) || self.running_backup() == Some(*it));
@@ -426,5 +435,36 @@ impl Shard {
             self.members.remove(old.counter);
             uncount(&mut self.bytes, &mut self.fingerprint, key, old.value);
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use trandb_common::Value;
+
+    use super::*;
+    use crate::{Command, Condition, Layout, Mutation, TimedWrite};
+
+    #[test]
+    fn search_for_due_keys_passes_no_leftovers() {
+        let mut shard = Shard::new(1);
+        for number in 0..4 * STEP_ENTRIES {
+            let key = Key::new(&number.to_string()).expect("legal");
+            let _ = shard.apply(&Command::Write(Box::new(TimedWrite {
+                mutation: Mutation::put(key, Value::default(), "1".parse().ok()),
+                condition: Condition::default(),
+                now: LogTime(0),
+            })));
+        }
+        for count in [1, 2] {
+            let layout = Layout::from(NonZeroU16::MIN).with_count(count);
+            shard.narrow(layout.next_split().parent, Leftovers::default());
+            let own = shard.due_entries(LogTime(9_000)).count();
+            assert_eq!(shard.sweep(), Reply::Ack);
+            assert_eq!(shard.entries.due(LogTime(9_000)).count(), own);
+            assert!((1..shard.len()).contains(&own));
+        }
     }
 }

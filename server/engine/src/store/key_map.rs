@@ -111,6 +111,18 @@ impl KeyMap {
         to
     }
 
+    /// Examines the next `count` expiring entries, and [shelves](Deadlines::shelve) the deadlines of the selected keys.
+    pub(crate) fn shelve_deadlines(&mut self, count: usize, is_selected: impl Fn(&[u8]) -> bool) {
+        self.deadlines.shelve(count, |index| {
+            is_selected(self.slots.key(SlotNumber::new(index)))
+        });
+    }
+
+    /// Lets [`shelve_deadlines`](Self::shelve_deadlines) examine all entries again.
+    pub(crate) fn restart_shelving(&mut self) {
+        self.deadlines.restart_shelving();
+    }
+
     fn swap_slots(&mut self, one: SlotNumber, other: SlotNumber) {
         self.sorted_keys.swap(one, other, &self.slots);
         self.index.swap(one, other, &mut self.slots);
