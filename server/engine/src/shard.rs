@@ -208,7 +208,7 @@ impl Shard {
     /// A hash of the entries and the next version: equal for equal shards. `None` unless
     /// [enabled](Self::with_fingerprint).
     pub fn fingerprint(&self) -> Option<u64> {
-        let fingerprint = self.fingerprint?;
+        let fingerprint = self.fingerprint.as_ref()?;
         Some(fingerprint.with_versions(self.epoch, self.counter))
     }
 
@@ -504,13 +504,20 @@ impl Shard {
         if let Some(copy) = &mut self.copy {
             copy.note_key(key);
         }
-        self.bytes += entry_bytes(key, value.len());
-        if let Some(fingerprint) = &mut self.fingerprint {
-            fingerprint.add(key.as_bytes(), value.as_bytes());
-        }
+        let mut is_new_value = true;
         self.entries.insert(key, value, counter, deadline, |old| {
-            uncount(&mut self.bytes, &mut self.fingerprint, key, old);
+            // A change of the deadline passes the stored value itself.
+            is_new_value = !std::ptr::eq(old, value.as_bytes());
+            if is_new_value {
+                uncount(&mut self.bytes, &mut self.fingerprint, key, old);
+            }
         });
+        if is_new_value {
+            self.bytes += entry_bytes(key, value.len());
+            if let Some(fingerprint) = &mut self.fingerprint {
+                fingerprint.add(key.as_bytes(), value.as_bytes());
+            }
+        }
     }
 
     /// Removes the value of a key. Returns whether there was one.
