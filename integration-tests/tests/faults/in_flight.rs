@@ -162,6 +162,41 @@ async fn present_keys_wait_for_room() {
     assert!(next().await.contains("synced"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn watch_that_is_behind_advances_beside_slow_readers() {
+    let server = InProcessServer::new(&["--in-flight-limit", "8MiB"]);
+    // Returns the chunks of a watch up to its end or its first heartbeat.
+    let read = async |request: Request| {
+        let mut chunks = server
+            .start_request(&request)
+            .await
+            .into_body()
+            .into_data_stream();
+        let mut text = String::new();
+        while !text.contains("heartbeat")
+            && let Some(chunk) = chunks.next().await
+        {
+            text += str::from_utf8(&chunk.expect("no error")).expect("text");
+        }
+        text
+    };
+    let mut text = read(Request::get("/watch?prefix=k")).await;
+    for _ in 0..70 {
+        let put = Request::put("/keys/k", vec![b'v'; 1_000]);
+        server.send_request(&put).await.assert_status(200);
+    }
+    let _slow_readers = server.app.in_flight().force_acquire(5 << 20);
+    for _ in 0..4 {
+        let id = text
+            .lines()
+            .rev()
+            .find_map(|line| line.strip_prefix("id: "));
+        let resume = Request::get("/watch?prefix=k").header("last-event-id", id.expect("an id"));
+        text += &read(resume).await;
+    }
+    assert_eq!(text.matches(r#""key":"k""#).count(), 70);
+}
+
 /// Responses wait for the room in flight, so the results of 100 appends would pile up.
 #[tokio::test(start_paused = true)]
 async fn large_results_are_made_only_when_they_have_room() {

@@ -12,6 +12,7 @@ pub mod cut;
 pub mod encode;
 mod errors;
 mod etag;
+pub mod event_chunks;
 pub mod headers;
 mod id_path;
 pub mod in_flight;

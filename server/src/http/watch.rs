@@ -22,7 +22,8 @@ use trandb_database::{
 };
 use trandb_engine::Cursor;
 use trandb_http::{
-    in_flight::{PageTurn, Permit},
+    event_chunks::Chunk,
+    in_flight::PageTurn,
     rejection::Rejection,
     watch_problem,
     watch_query::{WatchQuery, check_right},
@@ -36,9 +37,6 @@ const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering")
 
 /// Watchers leave this fraction of the connections to other requests.
 const RESERVED_CONNECTIONS_DIVISOR: usize = 8;
-
-/// Larger chunks count as in flight. Smaller ones are bounded by the number of connections.
-const UNCOUNTED_BYTES_MAX: usize = 32 * 1024;
 
 /// The longest silence of a stream that waits for its rate.
 const PAUSE_STEP: Duration = Duration::from_secs(1);
@@ -262,7 +260,10 @@ impl<S: Shards> EventStream<S> {
             return None;
         }
         self.pause += principal.charge_stream(text.len() as u64);
-        Some((self.count_in_flight(text, page_room.is_some())?, Some(self)))
+        match Chunk::new(&self.inner.in_flight, text, page_room.is_some())? {
+            Chunk::Whole(events) => Some((events, Some(self))),
+            Chunk::Last(events) => Some((events, None)),
+        }
     }
 
     /// During a pause the text is a comment, so that the client does not take the connection for dead.
@@ -274,29 +275,5 @@ impl<S: Shards> EventStream<S> {
         Box::pin(tokio::time::sleep(step)).await;
         self.pause = self.pause.saturating_sub(step);
         Ok(b":\n".to_vec())
-    }
-
-    fn count_in_flight(&self, text: Vec<u8>, has_room: bool) -> Option<Bytes> {
-        if text.len() <= UNCOUNTED_BYTES_MAX {
-            return Some(text.into());
-        }
-        let in_flight = &self.inner.in_flight;
-        (has_room || in_flight.has_room_for_streams()).then(|| {
-            Bytes::from_owner(CountedText {
-                _permit: in_flight.force_acquire(text.len() as u64),
-                text,
-            })
-        })
-    }
-}
-
-struct CountedText {
-    _permit: Permit,
-    text: Vec<u8>,
-}
-
-impl AsRef<[u8]> for CountedText {
-    fn as_ref(&self) -> &[u8] {
-        &self.text
     }
 }

@@ -38,6 +38,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// may never be replicated within its timeout.
 const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
 
+/// The same on a single server, where a deletion takes about six times as much memory. It fits 1,024 of the longest keys
+/// in each of 16 shards.
+const LOCAL_DELETION_BYTES_MAX: usize = 17 * 1024 * 1024;
+
 /// The size of a key in a deletion beside its own bytes.
 const DELETED_KEY_BYTES: usize = 64;
 
@@ -170,6 +174,11 @@ impl<S: Shards> Database<S> {
         layout: Layout,
         deadline: Instant,
     ) -> Result<Deletion, Error> {
+        let bytes_max = if self.shards.is_replicated() {
+            DELETION_BYTES_MAX
+        } else {
+            LOCAL_DELETION_BYTES_MAX
+        };
         let queries = stream::iter(self.shards_of_session(session, layout).await?)
             .map(|shard| self.keys_of(session, shard, deadline));
         let mut replies = queries.buffered(KEY_QUERIES_MAX);
@@ -179,7 +188,7 @@ impl<S: Shards> Database<S> {
                 .iter()
                 .map(|check| check.key.as_bytes().len() + DELETED_KEY_BYTES)
                 .sum::<usize>();
-            if bytes > DELETION_BYTES_MAX && self.shards.is_replicated() {
+            if bytes > bytes_max {
                 return Ok(Deletion {
                     keys,
                     is_last: false,
