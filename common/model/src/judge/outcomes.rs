@@ -148,6 +148,10 @@ fn check_repeats(records: &[&Record]) -> Result<(), &'static str> {
     let Some(first) = copies().find(|record| verdict(record).is_some()) else {
         return Ok(());
     };
+    // An abort by id records no failed check. So the 412 of each copy has the version that the key has at that time.
+    let is_abort = |record: &&Record| matches!(record.request.call, Call::Abort(_));
+    let is_412 = |record: &Record| record.reply.code() == Some("precondition_failed");
+    let has_changing_version = is_412(first) && records.iter().any(is_abort);
     for repeat in copies() {
         let Reply::Failed(problem) = &repeat.reply else {
             continue;
@@ -156,7 +160,8 @@ fn check_repeats(records: &[&Record]) -> Result<(), &'static str> {
         if lacks_room && first.completed < repeat.invoked {
             return Err("a repeat is refused for lack of room");
         }
-        if !problem.is_transient() && repeat.reply != first.reply {
+        let is_the_same = repeat.reply == first.reply || (has_changing_version && is_412(repeat));
+        if !problem.is_transient() && !is_the_same {
             return Err("a repeat has another error");
         }
     }
