@@ -1,4 +1,4 @@
-"""The names, defaults and values of the chart on which docs/operating/cloud.md relies."""
+"""The names, defaults and values of the chart on which docs/operating/kubernetes.md relies."""
 
 import re
 from typing import Any
@@ -79,7 +79,7 @@ def test_shrink_ends_within_the_documented_timeout(default: dict[str, Any]) -> N
 
 
 def test_documented_upgrades_update_the_pods_before_the_splits() -> None:
-    manual = (CHART.parents[2] / "docs/operating/cloud.md").read_text()
+    manual = (CHART.parents[2] / "docs/operating/kubernetes.md").read_text()
     rolling = [command for command in re.findall(r"helm upgrade [^`\n]*", manual) if "OnDelete" not in command]
     assert rolling
     assert [command for command in rolling if "--wait" not in command] == []
