@@ -26,6 +26,10 @@ pub enum Reason {
     InFlightFull,
     /// `conflict`: a put that keeps the expiry found a key of a session, and names no session.
     SessionRequired,
+    /// `shard_unavailable`: the node's replica is older than a stale read allows, and the node knows no leader.
+    TooStale,
+    /// `shard_unavailable`: the node has no replica for a stale read, and knows no leader.
+    NoReplica,
 }
 
 impl Reason {
@@ -41,6 +45,8 @@ impl Reason {
         Self::OutcomesFull,
         Self::InFlightFull,
         Self::SessionRequired,
+        Self::TooStale,
+        Self::NoReplica,
     ];
 
     /// The stable name, in snake case.
@@ -56,6 +62,8 @@ impl Reason {
             Self::OutcomesFull => "outcomes_full",
             Self::InFlightFull => "in_flight_full",
             Self::SessionRequired => "session_required",
+            Self::TooStale => "too_stale",
+            Self::NoReplica => "no_replica",
         }
     }
 

@@ -148,6 +148,9 @@ pub struct ClusterOverview {
     /// a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_shards: Option<u16>,
+    /// The preferred zone for leaders; absent if the cluster has no preference.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_zone: Option<String>,
     /// The patterns of the partitions; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<String>,
