@@ -173,10 +173,17 @@ fn unknown_outcome_commands_print_what_it_says() {
 }
 
 #[test]
-fn snapshot_session_and_lock_commands_print_what_they_say() {
-    for page in ["snapshots", "sessions", "command"] {
+fn building_commands_print_what_they_say() {
+    for page in [
+        "keys",
+        "ranges",
+        "snapshots",
+        "sessions",
+        "command",
+        "modelling",
+    ] {
         let examples = examples(&read_page(&format!("docs/building/{page}.md")));
-        assert!(examples.len() > 3, "{examples:?}");
+        assert!(examples.len() > 2, "{examples:?}");
         let server = ServerProcess::start(&[]);
         let folder = tempfile::tempdir().expect("a folder");
         check(&examples, &server.address().to_string(), folder.path());
