@@ -81,7 +81,7 @@ def test_lost_node_and_majority_are_reported(servers, page):
     n2.kill()
     expect(page.locator("#verdict h2")).to_have_text("Shards 0, 1, 2 and 3 have no majority.")
     # n3 may have been declared dead while there was a majority.
-    verdict(page).to_contain_text(re.compile(r"Nodes n2 and n3 are silent\. Start them again\.|Node n2 is silent\. Start it again\."))
+    verdict(page).to_contain_text(re.compile(r"Nodes n2 and n3 are silent\. Start the nodes again\.|Node n2 is silent\. Start the node again\."))
     assert "no_leader" in n1.doctor()[1]
 
 

@@ -120,6 +120,7 @@ def call_operation(api):
         ("remove_member", {"member": "n1"}),
         ("transfer", {"to": "n1"}),
         ("set_replicas", {"count": 3}),
+        ("set_leader_zone", {"zone": "a"}),
         ("reshard", {"count": 8}),
         ("recover", {"dead": ["n1"]}),
     ):

@@ -1,11 +1,15 @@
-//! Connections over turmoil's network instead of TCP, which count the data that they send.
+//! Connections over turmoil's network instead of TCP, which count the data that they send, and can be reset.
 
 use std::{
+    cell::RefCell,
     io,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::Pin,
-    sync::atomic::{AtomicU64, Ordering},
-    task::{Context, Poll},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll, Waker},
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -34,7 +38,7 @@ impl Network for SimulatedNetwork {
     type Stream = SimulatedStream;
 
     async fn connect(&self, at: &str) -> io::Result<SimulatedStream> {
-        net::TcpStream::connect(at).await.map(SimulatedStream)
+        SimulatedStream::new(net::TcpStream::connect(at).await?)
     }
 }
 
@@ -66,13 +70,53 @@ impl Accept for SimulatedListener {
 
     async fn accept(&mut self) -> io::Result<(SimulatedStream, SocketAddr)> {
         let (stream, from) = self.0.accept().await?;
-        Ok((SimulatedStream(stream), from))
+        Ok((SimulatedStream::new(stream)?, from))
     }
 }
 
 /// A simulated connection.
 #[derive(Debug)]
-pub struct SimulatedStream(net::TcpStream);
+pub struct SimulatedStream(net::TcpStream, Arc<Mutex<StreamState>>);
+
+#[derive(Debug)]
+struct StreamState {
+    hosts: [IpAddr; 2],
+    is_reset: bool,
+    reader: Waker,
+}
+
+thread_local! {
+    /// The open streams. All hosts of a simulation run on one thread.
+    static STREAMS: RefCell<Vec<Weak<Mutex<StreamState>>>> = RefCell::default();
+}
+
+/// Resets all connections of `host` at both ends, as a firewall may do.
+pub(crate) fn reset_connections(host: IpAddr) {
+    STREAMS.with_borrow(|streams| {
+        for stream in streams.iter().filter_map(Weak::upgrade) {
+            let mut state = stream.lock().unwrap_or_else(PoisonError::into_inner);
+            if state.hosts.contains(&host) {
+                state.is_reset = true;
+                state.reader.wake_by_ref();
+            }
+        }
+    });
+}
+
+impl SimulatedStream {
+    fn new(stream: net::TcpStream) -> io::Result<Self> {
+        let state = Arc::new(Mutex::new(StreamState {
+            hosts: [stream.local_addr()?.ip(), stream.peer_addr()?.ip()],
+            is_reset: false,
+            reader: Waker::noop().clone(),
+        }));
+        STREAMS.with_borrow_mut(|streams| {
+            streams.retain(|stream| stream.strong_count() > 0);
+            streams.push(Arc::downgrade(&state));
+        });
+        Ok(Self(stream, state))
+    }
+}
 
 impl AsyncRead for SimulatedStream {
     fn poll_read(
@@ -80,6 +124,12 @@ impl AsyncRead for SimulatedStream {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        let mut state = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.is_reset {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        state.reader.clone_from(context.waker());
+        drop(state);
         Pin::new(&mut self.0).poll_read(context, into)
     }
 }

@@ -6,7 +6,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
-use super::{ClockRate, LATENCY_MIN, host_name};
+use super::{ClockRate, LATENCY_MIN, connection::reset_connections, host_name};
 
 /// A fault, or the end of one. Faults of a leader or a follower refer to a single group, which the
 /// test chooses.
@@ -84,6 +84,8 @@ pub enum Fault {
         /// The follower, counted from 0.
         nth: usize,
     },
+    /// Closes all connections of the leader, whose process goes on. While its links are cut too, it seems to have ended.
+    ResetLeaderConnections,
     /// Repairs the links between followers.
     HealFollowers,
     /// Drops all messages to the leader; its own messages arrive.
@@ -262,6 +264,7 @@ impl Fault {
             Self::Isolate { host } => isolate(sim, host),
             Self::IsolateLeader => isolate(sim, leader?),
             Self::IsolateFollower { nth } => isolate(sim, follower(nth)?),
+            Self::ResetLeaderConnections => reset_connections(sim.lookup(host_name(leader?))),
             Self::HealFollowers => {
                 let leader = leader?;
                 for a in others(leader) {
@@ -312,7 +315,7 @@ pub type FaultKind = fn(&mut Rng, usize) -> Fault;
 
 /// Draws the faults of a run, each with its time in milliseconds. Each seed uses only some of the
 /// `kinds`, so that rare faults are not drowned by frequent ones. Links are healed often enough for
-/// progress in between.
+/// progress in between. One fault in three comes with a reset of the leader's connections.
 pub fn draw_faults(
     rng: &mut Rng,
     hosts: usize,
@@ -329,6 +332,9 @@ pub fn draw_faults(
         let Some(kind) = rng.choice(&chosen) else {
             break;
         };
+        if now.is_multiple_of(3) {
+            faults.push((now, Fault::ResetLeaderConnections));
+        }
         faults.push((now, kind(rng, hosts)));
         now += rng.u64(50..1_500);
         if rng.u8(..3) > 0 {

@@ -4,6 +4,7 @@ mod audit;
 mod browsers;
 mod certificates;
 mod connections;
+mod fair_shares;
 mod following;
 mod handshakes;
 mod http2;

@@ -110,6 +110,7 @@ async fn each_route_needs_its_rights() {
         ("GET /backup", "", ""),
         ("POST /cluster/transfer", "", ""),
         ("POST /cluster/replicas", "", ""),
+        ("POST /cluster/leader-zone", "", ""),
         ("POST /cluster/reshard", "", ""),
     ] {
         for line in [line, &format!("{line} trandb-test=delay=1ms")] {

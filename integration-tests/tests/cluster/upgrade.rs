@@ -93,10 +93,36 @@ async fn previous_release_upgrades_and_comes_back() {
         cluster.set_binary(binary);
         for number in 0..3 {
             restart(&mut cluster, number, &writers).await;
+            if number == 0 {
+                change_leaders_between_releases(&mut cluster, &writers).await;
+            }
         }
     }
     release_holds(&mut cluster, &writers).await;
     writers.stop_and_verify(&cluster).await;
+}
+
+/// Node 0 has another release than the others. The leadership of a shard goes to each node in turn. Then node 2 dies as
+/// the leader, so that its successor needs the vote of the other release.
+async fn change_leaders_between_releases(
+    cluster: &mut ProcessCluster,
+    writers: &BackgroundWriters,
+) {
+    for name in ["n2", "n1", "n3"] {
+        let transfer = Request::post(format!("/cluster/transfer?shard=0&to={name}"), "")
+            .header("content-type", "application/json");
+        eventually("the node has caught up and leads", async || {
+            send_request(cluster.address(0), &transfer).await.status == 200
+        })
+        .await;
+    }
+    cluster.kill(2);
+    // A listing needs a leader of each shard.
+    send_until_available(cluster, 0, &Request::get("/keys"))
+        .await
+        .assert_status(200);
+    writers.wait_for_progress().await;
+    cluster.ensure_ready().await;
 }
 
 /// Without a hold the nodes of both releases share the newest version of the previous one.

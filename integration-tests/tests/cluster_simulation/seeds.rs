@@ -239,6 +239,7 @@ fn assert_all_faults_occurred(counts: &Counts) {
         "Isolate",
         "IsolateLeader",
         "DeafenLeader",
+        "ResetLeaderConnections",
         "Latency",
         "Slow",
         "Loss",

@@ -132,6 +132,9 @@ pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// to send megabytes over a slow link. openraft does not enforce it for custom append streams.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Timeout of a request for a vote, which the voter syncs to its disk.
+pub const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Maximum number of entries that are applied before waiting readers proceed.
 pub const APPLY_BATCH_MAX: usize = 64;
 

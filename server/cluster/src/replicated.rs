@@ -15,14 +15,16 @@ use trandb_common::{
     wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
 };
 use trandb_database::{
-    cluster_admin::{AdminError, ClusterAdmin},
+    cluster_admin::{AdminError, ClusterAdmin, ReplicaAge},
     memory::MemoryReport,
     protocol::ProtocolVersion,
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
     task::sleep_coalesced,
 };
-use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
+use trandb_engine::{
+    Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+};
 use trandb_storage::JournalStats;
 
 use crate::node::{Node, RequestError, Router};
@@ -258,6 +260,15 @@ impl ClusterAdmin for ReplicatedShards {
         Box::pin(async move { self.joined_node()?.set_replicas(replicas, deadline).await })
     }
 
+    fn set_leader_zone(
+        &self,
+        zone: String,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        let deadline = allow_for_election(deadline);
+        Box::pin(async move { self.joined_node()?.set_leader_zone(zone, deadline).await })
+    }
+
     fn reshard(
         &self,
         count: NonZeroU16,
@@ -314,6 +325,11 @@ impl ClusterAdmin for ReplicatedShards {
 
     fn has_leader(&self, shard: ShardId) -> bool {
         self.node.has_leader(shard)
+    }
+
+    fn read_own_replica(&self, shard: ShardId, read: &mut dyn FnMut(&Shard)) -> Option<ReplicaAge> {
+        let ((), age) = self.router.get()?.read_own_replica(shard, read)?;
+        Some(age)
     }
 
     fn is_evicted(&self) -> bool {

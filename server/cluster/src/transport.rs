@@ -43,6 +43,12 @@ pub trait Transport: Send + Sync + 'static {
         request: Request,
         deadline: Instant,
     ) -> impl Future<Output = Result<Bytes, TransportError>> + Send;
+
+    /// Whether the node has closed its connection, and has not accepted a new one. Its process has then probably ended. A
+    /// paused process and a lost machine close nothing.
+    fn has_hung_up(&self, _node: &Address) -> bool {
+        false
+    }
 }
 
 /// Answers the requests of peers.

@@ -1,6 +1,9 @@
 //! The administration of a cluster.
 
-use std::num::{NonZeroU8, NonZeroU16};
+use std::{
+    num::{NonZeroU8, NonZeroU16},
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -8,7 +11,7 @@ use trandb_common::{
     Partitioning,
     wire::cluster::{ClusterOverview, RecoveredGroup},
 };
-use trandb_engine::ShardId;
+use trandb_engine::{Shard, ShardId};
 
 use crate::{protocol::ProtocolVersion, sync::Instant};
 
@@ -36,6 +39,14 @@ pub trait ClusterAdmin: Send + Sync {
     fn set_replicas(
         &self,
         replicas: NonZeroU8,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdminError>>;
+
+    /// Sets the zone whose members should lead; an empty one ends the preference. Returns when the change is decided; it
+    /// is carried out later.
+    fn set_leader_zone(
+        &self,
+        zone: String,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>>;
 
@@ -72,6 +83,19 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Returns whether this node has lately heard of a leader of `shard`.
     fn has_leader(&self, shard: ShardId) -> bool;
+
+    /// Shows this node's replica of `shard` to `read`, and returns its age. Returns `None` if the node has no replica, or
+    /// knows that its replica is incomplete, removed or superseded.
+    fn read_own_replica(&self, shard: ShardId, read: &mut dyn FnMut(&Shard)) -> Option<ReplicaAge>;
+}
+
+/// The time since a replica was last known to be current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReplicaAge {
+    /// This long ago its leader has reported the last commit, which the replica has applied.
+    Known(Duration),
+    /// The replica has not caught up with a leader since its start.
+    Unknown,
 }
 
 /// Reasons why an operator's command failed.
@@ -150,6 +174,11 @@ pub enum AdminError {
     if .0.is_empty() { "no partitions".to_owned() } else { format!("the partitions `{}`", .0) }
 )]
     PartitionsFixed(Partitioning),
+    /// No member was started with this `--zone`.
+    #[error(
+        "no member is in this zone: `trandb cluster status` shows the zones, and --zone sets that of a node"
+    )]
+    UnknownZone,
 }
 
 fn listed(shards: &[impl ToString]) -> String {

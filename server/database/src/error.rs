@@ -49,6 +49,10 @@ pub enum Error {
     SessionEnded,
     /// The session's shard has no room for it now.
     Overloaded,
+    /// This node's replica is older than a stale read allows, and the node knows no leader.
+    TooStale,
+    /// This node has no replica for a stale read, and knows no leader.
+    NoReplica,
 }
 
 impl From<ShardError> for Error {

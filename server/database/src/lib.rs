@@ -39,7 +39,7 @@ pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,
-    database::{Database, PresentKeys, ShownTtl, ValueWithTtl, Written},
+    database::{Database, PresentKeys, ShownTtl, StaleRead, ValueWithTtl, Written},
     error::Error,
     shards::Shards,
 };

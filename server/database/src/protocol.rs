@@ -143,6 +143,9 @@ pub const FOLDERS: ProtocolVersion = ProtocolVersion(12);
 /// The first version with partitions.
 pub const PARTITIONS: ProtocolVersion = ProtocolVersion(12);
 
+/// The first version in which leaders can prefer a zone.
+pub const LEADER_ZONES: ProtocolVersion = ProtocolVersion(12);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),

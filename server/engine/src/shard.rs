@@ -48,6 +48,7 @@ mod snapshot;
 mod split;
 mod split_copy;
 mod split_guard;
+mod stale;
 mod time;
 mod views;
 mod visible;

@@ -97,6 +97,17 @@ impl From<database::Error> for Rejection {
                 ErrorCode::Overloaded,
                 "A shard has too many transactions in progress. This request changed nothing. Try again later.",
             ),
+            database::Error::TooStale => Self::new(
+                ErrorCode::ShardUnavailable,
+                "This node's replica is older than `max_age_ms` allows, and the node reaches no leader. Try another \
+                 node, or allow a greater age.",
+            )
+            .with_reason(Reason::TooStale),
+            database::Error::NoReplica => Self::new(
+                ErrorCode::ShardUnavailable,
+                "This node has no replica that could answer the stale read, and it reaches no leader. Try another node.",
+            )
+            .with_reason(Reason::NoReplica),
             database::Error::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,
                 "The write may have taken effect, or may still do so. Read the key to find out. A write with \
@@ -268,6 +279,7 @@ impl From<AdminError> for Rejection {
         let code = match error {
             AdminError::LastMember
             | AdminError::CannotLead
+            | AdminError::UnknownZone
             | AdminError::MemberAlive(_)
             | AdminError::WouldStartEmpty(_)
             | AdminError::SurvivorRemoved(_)

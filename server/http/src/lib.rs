@@ -20,6 +20,7 @@ pub mod json;
 mod key_path;
 pub mod list_query;
 pub mod moment;
+pub mod openapi;
 pub mod query;
 pub mod rejection;
 pub mod reports;
@@ -27,6 +28,7 @@ pub mod results;
 pub mod rival;
 mod service;
 pub mod single_write;
+pub mod staleness;
 pub mod upload;
 pub mod watch_query;
 

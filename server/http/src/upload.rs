@@ -109,11 +109,11 @@ impl<B: RequestBody> IncomingBody<B> {
         self.admission = admission;
     }
 
-    /// Counts the request against a client's rate. A body without a declared length counts as it arrives.
-    pub fn charge_to(&mut self, payer: &Principal) {
+    /// Returns the declared length, which the caller charges to `payer`. A body without one is charged as it arrives.
+    pub fn bill_to(&mut self, payer: &Principal) -> u64 {
         let length = self.content_length();
-        payer.charge(1, length.unwrap_or(0));
         self.payer = length.is_none().then(|| Box::new(payer.clone()));
+        length.unwrap_or(0)
     }
 
     /// Drops the body without reading it. If more of it is on its way, the connection closes.

@@ -7,6 +7,7 @@
 
 mod audit;
 pub mod challenge;
+mod fair_shares;
 mod metrics;
 mod origins;
 pub mod reload;
@@ -22,6 +23,7 @@ use trandb_common::{ErrorCode, Problem};
 
 pub use self::{
     audit::{AuditEntry, AuditLog},
+    fair_shares::Share,
     origins::{Cors, OriginPolicy},
     tarpit::{Penalty, Tarpit},
     token_cache::TokenCache,
@@ -82,7 +84,15 @@ impl AccessControl {
         })
     }
 
-    /// Whether a request for one key passes all checks of its token, and needs no accounting.
+    /// Keeps the shares of the tokens fair, until the future is dropped. Returns at once on a server without tokens.
+    pub async fn balance_shares(self) {
+        if let Some(tokens) = self.tokens {
+            fair_shares::balance(|| Arc::clone(&tokens.get().shares)).await;
+        }
+    }
+
+    /// Whether a request for one key passes all checks of its token, which has no rate. The `cache` then has the token's
+    /// [share](TokenCache::share).
     #[inline]
     pub fn admits_unmetered(
         &self,

@@ -1,12 +1,12 @@
 //! The metrics of certificates and tokens.
 
 use prometheus_client::{
-    metrics::{family::Family, gauge::Gauge},
+    metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::{Registry, Unit},
 };
 
 use super::AccessControl;
-use crate::{reload::Reloaded, tls::Tls};
+use crate::{fair_shares::Shares, reload::Reloaded, tls::Tls};
 
 impl AccessControl {
     /// Registers the metrics of certificates, tokens and the audit log.
@@ -39,7 +39,28 @@ impl AccessControl {
                 gauges,
             );
         }
+        if let Some(tokens) = &self.tokens {
+            register_delays(&tokens.get().shares, registry);
+        }
     }
+}
+
+/// Registers a counter for each token that has been slowed.
+fn register_delays(shares: &Shares, registry: &mut Registry) {
+    let counters = Family::<[(&str, String); 1], Counter>::default();
+    for share in shares.iter().filter(|share| share.delayed_requests() > 0) {
+        let name = share
+            .name()
+            .replace(|it: char| it.is_control() || matches!(it, '"' | '\\'), "_");
+        counters
+            .get_or_create(&[("token", name)])
+            .inc_by(share.delayed_requests());
+    }
+    registry.register(
+        "token_delayed_requests",
+        "Requests that were delayed because their token used more than its share of a saturated server",
+        counters,
+    );
 }
 
 type Gauges = Family<[(&'static str, &'static str); 1], Gauge>;

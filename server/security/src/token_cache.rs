@@ -5,7 +5,10 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use super::tokens::{Token, Tokens};
+use super::{
+    fair_shares::Share,
+    tokens::{Token, Tokens},
+};
 
 /// The result of a connection's latest lookup. A reload invalidates it.
 #[derive(Default)]
@@ -16,6 +19,12 @@ pub struct TokenCache {
 }
 
 impl TokenCache {
+    /// The share of the latest token, if the server has shares.
+    #[inline]
+    pub fn share(&self) -> Option<&Share> {
+        self.token.as_ref()?.share.as_deref()
+    }
+
     /// See [`Tokens::find`].
     pub(super) fn find(&mut self, tokens: &Arc<Tokens>, authorization: &[u8]) -> Option<&Token> {
         if !ptr::eq(self.tokens.as_ptr(), Arc::as_ptr(tokens))

@@ -1,6 +1,7 @@
 //! The valid tokens, and the checks of their rights.
 
 use std::{
+    collections::BTreeMap,
     path::PathBuf,
     sync::Arc,
     time::{Duration, SystemTime},
@@ -8,9 +9,11 @@ use std::{
 
 use anyhow::Context as _;
 use foldhash::HashMap;
+use tokio::time::Instant;
 use trandb_access::{TokenEntry, TokenHash, token_file};
 use trandb_common::{
     ErrorCode, Key, KeyRange, Problem, SessionId, SessionOwner,
+    limits::TRANSACTION_BODY_BYTES_MAX,
     predicate::{KeyCondition, Predicates, ValueTest},
     transaction::{List, Place},
 };
@@ -18,7 +21,10 @@ use trandb_engine::{Mutation, TransactionOps};
 use trandb_telemetry::rate::RateLimit;
 
 use super::{Audience, forbidden};
-use crate::reload::{Reloaded, TextFile};
+use crate::{
+    fair_shares::{Share, Shares},
+    reload::{Reloaded, TextFile},
+};
 
 /// For rate limits, this many bytes of a body count as one request. Both take about the same time.
 const BYTES_PER_REQUEST: u64 = 4 * 1024;
@@ -28,7 +34,11 @@ const DEBT_MAX: Duration = Duration::from_mins(1);
 
 /// The content of `--tokens`.
 #[derive(Debug)]
-pub struct Tokens(HashMap<TokenHash, Arc<Token>>);
+pub struct Tokens {
+    by_hash: HashMap<TokenHash, Arc<Token>>,
+    /// One for each name; empty if all tokens have the same name.
+    pub(super) shares: Shares,
+}
 
 impl Tokens {
     /// Loads the file, and follows its changes.
@@ -54,29 +64,39 @@ impl Tokens {
     }
 
     fn of(entries: Vec<TokenEntry>) -> Self {
+        let share = |entry: &TokenEntry| (entry.name.clone(), Arc::new(Share::new(&entry.name)));
+        let mut shares: BTreeMap<_, _> = entries.iter().map(share).collect();
+        if shares.len() == 1 {
+            shares.clear();
+        }
         let tokens = entries.into_iter().map(|entry| {
             let [rate, stream_rate] =
                 [entry.rate; 2].map(|rate| Some(RateLimit::new(rate?, DEBT_MAX)));
             (
                 entry.hash,
                 Arc::new(Token {
+                    share: shares.get(&entry.name).cloned(),
                     entry,
                     rate,
                     stream_rate,
                 }),
             )
         });
-        Self(tokens.collect())
+        Self {
+            by_hash: tokens.collect(),
+            shares: shares.into_values().collect(),
+        }
     }
 
     /// The hashes of all tokens.
     pub fn hashes(&self) -> impl Iterator<Item = &TokenHash> {
-        self.0.keys()
+        self.by_hash.keys()
     }
 
     /// Returns the token of an `Authorization` header. It may have expired.
     pub(super) fn find(&self, authorization: &[u8]) -> Option<&Arc<Token>> {
-        self.0.get(&TokenHash::from_authorization(authorization)?)
+        self.by_hash
+            .get(&TokenHash::from_authorization(authorization)?)
     }
 }
 
@@ -87,6 +107,7 @@ pub struct Token {
     pub(super) rate: Option<RateLimit>,
     /// The same rate for its watches. They take all that a rate allows, and would starve the requests of a shared one.
     stream_rate: Option<RateLimit>,
+    pub(super) share: Option<Arc<Share>>,
 }
 
 /// The token with which a request was admitted. The request's body may arrive much later.
@@ -114,7 +135,7 @@ impl Admission {
         let is_valid = self
             .tokens
             .get()
-            .0
+            .by_hash
             .get(&admitted.hash)
             .is_some_and(is_unchanged);
         (!is_valid).then(|| {
@@ -247,13 +268,37 @@ impl Principal {
         }
     }
 
-    /// Whether the client has a rate limit.
-    pub fn is_metered(&self) -> bool {
-        self.rate().is_some()
+    /// The client's fair share, if the server has tokens with several names.
+    pub fn share(&self) -> Option<&Share> {
+        match self {
+            Self::Token(token) => token.share.as_deref(),
+            Self::Unrestricted | Self::Anonymous => None,
+        }
     }
 
-    /// Counts requests and the bytes of bodies against the client's rate.
+    /// Whether the client's work is counted, for a rate limit or for its fair share.
+    pub fn is_metered(&self) -> bool {
+        self.rate().is_some() || self.share().is_some()
+    }
+
+    /// Like [`charge`](Self::charge), for a request that has not begun. Returns the time until which it must wait.
+    pub fn take_turn(&self, bytes: u64) -> Option<Instant> {
+        self.charge_rate(1, bytes);
+        // A longer body is refused unread.
+        self.share()?
+            .take_turn(bytes.min(TRANSACTION_BODY_BYTES_MAX as u64))
+    }
+
+    /// Counts requests and the bytes of bodies against the client's rate and its fair share.
     pub fn charge(&self, requests: u64, bytes: u64) {
+        self.charge_rate(requests, bytes);
+        if let Some(share) = self.share() {
+            share.charge(requests, bytes);
+        }
+    }
+
+    /// Like [`charge`](Self::charge), against the rate alone.
+    pub fn charge_rate(&self, requests: u64, bytes: u64) {
         if let Some(rate) = self.rate() {
             rate.charge(requests + bytes / BYTES_PER_REQUEST);
         }

@@ -101,6 +101,29 @@ pub(super) async fn set_replicas<S: Shards>(
 }
 
 #[utoipa::path(
+    post, path = "/cluster/leader-zone", tag = "operation", operation_id = "set_leader_zone",
+    summary = "Choose the zone whose members should lead",
+    description = "The response comes when the change is decided; the leaders move within seconds. Other members lead \
+        while the zone is down. The request may be repeated.",
+    request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
+        type is required because browsers send it to another site only after a CORS preflight"),
+    params(("zone" = String, Query, description = "The `--zone` of a member. An empty text ends the preference")),
+    responses((status = 202, description = "The change is decided")),
+)]
+pub(super) async fn set_leader_zone<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<StatusCode, Rejection> {
+    let [zone] = parameters(&headers, &uri, ["zone"])?;
+    let zone = zone.ok_or_else(|| missing_parameter("zone"))?;
+    cluster_admin(&inner)?
+        .set_leader_zone(zone.into_owned(), Instant::now())
+        .await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+#[utoipa::path(
     post, path = "/cluster/reshard", tag = "operation", operation_id = "reshard",
     summary = "Double the shards, once or several times",
     description = "The response comes when the change is decided; `/cluster` shows the progress. It is refused with \

@@ -7,7 +7,7 @@ use http::{
     header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, ETAG, X_CONTENT_TYPE_OPTIONS},
     request,
 };
-use trandb_common::{ErrorCode, Key, SnapshotId, Version, path};
+use trandb_common::{ErrorCode, Key, Version, path};
 use trandb_database::{self as database, Shards};
 use trandb_engine::{Mutation, Reply, Tags, Ttl, VersionedValue};
 use trandb_http::{
@@ -17,6 +17,7 @@ use trandb_http::{
     rejection::{Rejection, with_receipt},
     results::Demand,
     single_write::{self, WriteOptions},
+    staleness::{self, Staleness},
     upload::{self, IncomingBody},
 };
 use trandb_security::{Principal, Right};
@@ -52,20 +53,16 @@ fn dispatch<S: Shards, B: RequestBody>(
             match head
                 .uri
                 .query()
-                .filter(|query| query.starts_with("snapshot="))
+                .filter(|query| query.starts_with("snapshot=") || staleness::is_named_in(query))
             {
                 None => Box::pin(get(inner, target(Right::Read)?, head_only)),
                 Some(query) => {
-                    let [snapshot] = query::values(query, ["snapshot"])?;
-                    let snapshot = snapshot.unwrap_or_default().parse();
-                    let snapshot =
-                        snapshot.map_err(|error| query::invalid_value("snapshot", error))?;
                     let target = authorize(
                         parse_target(segment, None, headers)?,
                         principal,
                         Right::Read,
                     )?;
-                    Box::pin(get_from_snapshot(inner, snapshot, target, head_only))
+                    Box::pin(get_with_query(inner, query.to_owned(), target, head_only))
                 }
             }
         }
@@ -131,8 +128,8 @@ fn parse_target(
     if query.is_some() {
         return Err(Rejection::new(
             ErrorCode::InvalidQuery,
-            "A key has no query parameters, except `snapshot` in a read and `keep_ttl=true` in a put. \
-             Write a `?` in a key as %3F.",
+            "A key has no query parameters, except `snapshot`, `stale` and `max_age_ms` in a read, and \
+             `keep_ttl=true` in a put. Write a `?` in a key as %3F.",
         ));
     }
     Ok(Target {
@@ -178,23 +175,26 @@ async fn get<S: Shards>(
     read_response(&inner, &key, found, &preconditions, head_only)
 }
 
-async fn get_from_snapshot<S: Shards>(
+/// A stale read, or a read from a snapshot.
+async fn get_with_query<S: Shards>(
     inner: Arc<Inner<S>>,
-    snapshot: SnapshotId,
+    query: String,
     Target { key, preconditions }: Target,
     head_only: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let rows = inner
-        .database
-        .snapshots()
-        .get(snapshot, std::slice::from_ref(&key))
-        .await?;
-    let found = rows
-        .into_iter()
-        .flatten()
-        .next()
-        .map(|row| (row.found, row.ttl));
-    read_response(&inner, &key, found, &preconditions, head_only)
+    let (database, keys) = (&inner.database, std::slice::from_ref(&key));
+    let (mut staleness, query) = Staleness::parse(database, &query)?;
+    let [snapshot] = query::values(&query, ["snapshot"])?;
+    let rows = match query::snapshot(snapshot.as_deref())? {
+        Some(snapshot) => Some(database.snapshots().get(snapshot, keys).await?),
+        None => staleness.try_read(|stale| stale.get(keys))?,
+    };
+    let found = match rows {
+        Some(mut rows) => rows.pop().flatten().map(|row| (row.found, row.ttl)),
+        None => database.get_with_ttl(&key).await?,
+    };
+    let response = read_response(&inner, &key, found, &preconditions, head_only);
+    Ok(staleness.mark(response.unwrap_or_else(Rejection::into_response)))
 }
 
 pub(super) fn read_response<S>(

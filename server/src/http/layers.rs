@@ -7,7 +7,7 @@ use std::{future::ready, sync::Arc};
 use http::{Response, StatusCode, request};
 use http_body::Body as _;
 use prometheus_client::registry::Registry;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_database::Shards;
 use trandb_http::{
@@ -19,7 +19,7 @@ use trandb_telemetry::{
     metrics::RequestLabels,
     traces::{Observation, Telemetry},
 };
-use trandb_trace::Recorder;
+use trandb_trace::{Instrument as _, Recorder, Stage};
 
 use super::{App, event_source::RefusalAsEvent, routes, watch_tickets};
 use crate::testing::Testing;
@@ -158,25 +158,47 @@ impl<S: Shards> App<S> {
             _ => None,
         };
         body.admit(self.inner.layers.access.admission(&principal));
-        let payer = principal.is_metered().then(|| principal.clone());
-        if let Some(payer) = &payer {
-            body.charge_to(payer);
-        }
+        let bill = principal
+            .is_metered()
+            .then(|| (principal.clone(), body.bill_to(&principal)));
         let mut handler = if self.may_inject_fault(&head.headers, audience) {
             self.handle_with_fault(head, body, principal)
         } else {
             self.dispatch(head, body, principal)
         };
-        if let Some(payer) = payer {
-            handler = after(handler, move |response| {
-                payer.charge(0, response.body().size_hint().lower());
-            });
+        if let Some((payer, bytes)) = bill {
+            handler = metered(handler, payer, bytes, routes::waits_for_turn(labels.route));
         }
         match observation {
             Some(observation) => Box::pin(observe(handler, observation)),
             None => handler,
         }
     }
+}
+
+/// Charges a request with a body of `bytes` and its response to `payer`. A request that `waits_for_turn` counts against
+/// the payer's fair share too.
+fn metered(
+    handler: HandlerFuture,
+    payer: Principal,
+    bytes: u64,
+    waits_for_turn: bool,
+) -> HandlerFuture {
+    if !waits_for_turn {
+        payer.charge_rate(1, bytes);
+        return after(handler, move |response| {
+            payer.charge_rate(0, response.body().size_hint().lower())
+        });
+    }
+    let turn = payer.take_turn(bytes);
+    Box::pin(async move {
+        if let Some(turn) = turn {
+            Box::pin(sleep_until(turn).in_span(Stage::Queue)).await;
+        }
+        let response = handler.await.unwrap_or_else(Rejection::into_response);
+        payer.charge(0, response.body().size_hint().lower());
+        Ok(response)
+    })
 }
 
 async fn observe(

@@ -25,6 +25,7 @@ use trandb_http::{
     query,
     rejection::Rejection,
     results::Demand,
+    staleness::Staleness,
     upload,
 };
 use trandb_security::{Principal, forbidden};
@@ -88,11 +89,16 @@ pub(super) async fn list<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let mut request = ListRequest::parse(head.uri.query().unwrap_or_default())?;
+    let (mut staleness, query) =
+        Staleness::parse(&inner.database, head.uri.query().unwrap_or_default())?;
+    let mut request = ListRequest::parse(&query)?;
     let ListRequest { moment, shown, .. } = request;
     default_prefix(&inner, moment.snapshot, &mut request.range.prefix).await?;
     let (listing, folders) = request.selection();
     let ranges = readable_ranges(&principal, &listing)?;
+    if let Some(page) = staleness.try_read(|stale| stale.list(&ranges, &folders, shown))? {
+        return Ok(staleness.mark(json_response(&inner, &page)?));
+    }
     let _room = inner
         .in_flight
         .reserve_results(&inner.database, Some(Demand::of_listing(&listing)))
@@ -102,7 +108,7 @@ pub(super) async fn list<S: Shards>(
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
     page.consistent = consistent;
-    json_response(&inner, &page)
+    Ok(staleness.mark(json_response(&inner, &page)?))
 }
 
 #[utoipa::path(
@@ -123,9 +129,10 @@ pub(super) async fn count<S: Shards>(
     head: request::Parts,
 ) -> Result<Response, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
+    let (mut staleness, query) =
+        Staleness::parse(&inner.database, head.uri.query().unwrap_or_default())?;
     let names = ["prefix", "start", "end", "after", "consistent", "snapshot"];
-    let [range @ .., consistent, snapshot] =
-        query::values(head.uri.query().unwrap_or_default(), names)?;
+    let [range @ .., consistent, snapshot] = query::values(&query, names)?;
     let (mut range, moment) = (
         parse_range(range)?,
         Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
@@ -133,8 +140,14 @@ pub(super) async fn count<S: Shards>(
     default_prefix(&inner, moment.snapshot, &mut range.prefix).await?;
     let (database, ranges) = (&inner.database, &readable_ranges(&principal, &range)?);
     let read = |snapshot| database.count_in(snapshot, ranges);
-    let (count, consistent) = moment.read(database, &range, read, |_| None).await?;
-    json_response(&inner, &KeyCount { count, consistent })
+    let (count, consistent) = if let Some(stale) = &mut staleness.0
+        && let Some(count) = stale.count(ranges).await?
+    {
+        (count, None)
+    } else {
+        moment.read(database, &range, read, |_| None).await?
+    };
+    Ok(staleness.mark(json_response(&inner, &KeyCount { count, consistent })?))
 }
 
 /// Gives a read of a snapshot that has no prefix the prefix of the snapshot.

@@ -18,7 +18,7 @@ use trandb_database::{
     Database, Shards,
     transactions::{self, Committed, TransactionSpec},
 };
-use trandb_engine::{ListQuery, Page, ValidTransaction, VersionedValue};
+use trandb_engine::{ListQuery, Page, RangeRow, ValidTransaction, VersionedValue};
 use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page, read_bytes},
@@ -29,6 +29,7 @@ use trandb_http::{
     query,
     rejection::Rejection,
     results::Demand,
+    staleness::Staleness,
 };
 use trandb_security::{Principal, Right};
 use utoipa::ToSchema;
@@ -61,7 +62,9 @@ pub(super) async fn get<S: Shards>(
     head: request::Parts,
 ) -> Result<Response<ResponseBody>, Rejection> {
     headers::reject_conditions(&head.method, &head.headers)?;
-    let (operations, mut predicates, snapshot) = parse_read(head.uri.query().unwrap_or_default())?;
+    let (mut staleness, query) =
+        Staleness::parse(&inner.database, head.uri.query().unwrap_or_default())?;
+    let (operations, mut predicates, snapshot) = parse_read(&query)?;
     if let Some(read) = predicates.range_reads.first_mut() {
         default_prefix(&inner, snapshot, &mut read.range.prefix).await?;
     }
@@ -70,37 +73,37 @@ pub(super) async fn get<S: Shards>(
     if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
-    let _room = inner
-        .in_flight
-        .reserve_results(&inner.database, Demand::of_transaction(&body, false))
-        .await?;
-    let (found, page) = match (
-        snapshot,
-        body.predicates().and_then(|all| all.range_reads.first()),
-    ) {
-        (None, _) => read_now(&inner.database, &body).await?,
-        (Some(id), Some(read)) => (
-            Vec::new(),
-            Some(inner.database.snapshots().page(id, read).await?),
-        ),
-        (Some(id), None) => {
-            let rows = inner
-                .database
-                .snapshots()
-                .get(id, &body.operations().reads)
-                .await?;
-            (rows.into_iter().map(|row| Some(row?.found)).collect(), None)
-        }
+    let (database, keys) = (&inner.database, &body.operations().reads);
+    let range = body.predicates().and_then(|all| all.range_reads.first());
+    let of_page = |page| (Vec::new(), Some(page));
+    let of_rows = |rows: Vec<Option<RangeRow>>| {
+        (rows.into_iter().map(|row| Some(row?.found)).collect(), None)
+    };
+    let stale = match range {
+        Some(read) => staleness.try_read(|stale| stale.page(read))?.map(of_page),
+        None => staleness.try_read(|stale| stale.get(keys))?.map(of_rows),
+    };
+    // The result of a stale read waits for nothing, so it needs no room.
+    let demand = Demand::of_transaction(&body, false).filter(|_| stale.is_none());
+    let _room = inner.in_flight.reserve_results(database, demand).await?;
+    let (found, page) = match (stale, snapshot, range) {
+        (Some(result), ..) => result,
+        (None, None, _) => read_now(database, &body).await?,
+        (None, Some(id), Some(read)) => of_page(database.snapshots().page(id, read).await?),
+        (None, Some(id), None) => of_rows(database.snapshots().get(id, keys).await?),
     };
     check_room_for_read(&inner.in_flight, read_bytes(&found, page.as_slice()))?;
     let values = if let Some(page) = page {
         Values::Range(range_page(page))
     } else {
-        let keys = body.operations().reads.iter();
-        let values = keys.zip(found).map(key_value).collect();
+        let values = keys.iter().zip(found).map(key_value).collect();
         Values::Keys(KeyValues { values })
     };
-    encode_read_response(&inner.in_flight, Format::Json, &values)
+    Ok(staleness.mark(encode_read_response(
+        &inner.in_flight,
+        Format::Json,
+        &values,
+    )?))
 }
 
 /// Runs a transaction that only reads, and returns the values of its keys or the page of its range.

@@ -18,7 +18,6 @@ mod layers;
 mod listing;
 mod many_keys;
 mod metrics;
-pub mod openapi;
 mod ops;
 mod page;
 mod readiness;

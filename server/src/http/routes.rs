@@ -19,13 +19,13 @@ use axum::{
 use http::{Method, Uri, header::CONTENT_TYPE, request};
 use trandb_common::ErrorCode;
 use trandb_database::Shards;
-use trandb_http::{Phase, key_segment, rejection::Rejection};
+use trandb_http::{Phase, key_segment, openapi, rejection::Rejection};
 use trandb_security::Audience;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, activity, admin, backup, diagnostics, keys, listing, many_keys, metrics, openapi, ops,
-    page, readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
+    Inner, activity, admin, backup, diagnostics, keys, listing, many_keys, metrics, ops, page,
+    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -211,6 +211,11 @@ routes! {
                 InvalidQuery ClusterConflict UnsupportedMediaType Overloaded NotReady OutcomeUnknown
             ]
         }
+        "/cluster/leader-zone" {
+            post admin::set_leader_zone [
+                InvalidQuery ClusterConflict UnsupportedMediaType Overloaded NotReady OutcomeUnknown
+            ]
+        }
         "/cluster/reshard" {
             post admin::reshard [
                 InvalidQuery ClusterConflict UnsupportedMediaType Overloaded NotReady OutcomeUnknown
@@ -354,6 +359,13 @@ pub(super) fn audience(template: &str) -> Audience {
         }
         _ => Audience::Admins,
     }
+}
+
+/// Returns whether fair shares may delay the requests of a path template. They spare the requests that keep a lock alive,
+/// or that end something which has begun.
+pub(super) fn waits_for_turn(template: &str) -> bool {
+    template == "/keys/{key}"
+        || (audience(template) == Audience::KeyUsers && !template.contains("{id}"))
 }
 
 /// Returns the error codes of an operation.

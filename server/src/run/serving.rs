@@ -54,6 +54,7 @@ pub(super) async fn serve_database<S: Shards>(
     app.describe_process(config.process_info());
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
+    tasks.spawn(layers.access.clone().balance_shares());
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = match listener {

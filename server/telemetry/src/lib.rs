@@ -9,5 +9,6 @@ pub mod logging;
 pub mod metrics;
 pub mod monitoring;
 pub mod rate;
+pub mod saturation;
 pub mod system;
 pub mod traces;

@@ -16,6 +16,8 @@ pub struct Request {
 pub enum Call {
     /// A read of the present, or from a snapshot.
     Read(Query, Option<Snapshot>),
+    /// A read that accepts old values, from a replica of at most so many milliseconds.
+    StaleRead(Query, Option<u64>),
     /// One write with at most one check, sent to the route of its key.
     Write(Transaction),
     /// `POST /transactions`.

@@ -14,11 +14,23 @@ impl Call {
     pub fn decode(&self, response: &Response<Bytes>) -> Reply {
         let json = serde_json::from_slice(response.body()).unwrap_or_default();
         let reply = match response.status().as_u16() {
+            200 | 304 | 404 | 412 if !has_legal_age(self, response) => None,
             200..300 => success(self, response, &json),
             304 => version(response).map(Reply::NotModified),
             status => problem(self, status, response, &json).map(Reply::Failed),
         };
         reply.unwrap_or_else(|| Reply::Malformed(format!("{:.1000}", format!("{response:?}"))))
+    }
+}
+
+/// Whether a response names an age exactly if it is for a stale read, and one that the read accepts.
+fn has_legal_age(call: &Call, response: &Response<Bytes>) -> bool {
+    match (call, header(response, "trandb-stale")) {
+        (Call::StaleRead(_, None), Some("unknown")) => true,
+        (Call::StaleRead(_, most), age) => age
+            .and_then(|age| age.parse::<u64>().ok())
+            .is_some_and(|age| most.is_none_or(|most| age <= most)),
+        (_, age) => age.is_none(),
     }
 }
 
@@ -58,8 +70,10 @@ fn index(place: &Json, list: &str) -> Option<usize> {
 }
 
 fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) -> Option<Problem> {
-    let is_head = matches!(call, Call::Read(Query::Head(..), _))
-        || matches!(call, Call::Probe(probe) if probe.line.starts_with("HEAD"));
+    let is_head = matches!(
+        call,
+        Call::Read(Query::Head(..), _) | Call::StaleRead(Query::Head(..), _)
+    ) || matches!(call, Call::Probe(probe) if probe.line.starts_with("HEAD"));
     let mut problem = Problem {
         status,
         ..Problem::default()
@@ -103,7 +117,7 @@ fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) ->
 
 fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply> {
     Some(match call {
-        Call::Read(query, _) => read(query, response, json)?,
+        Call::Read(query, _) | Call::StaleRead(query, _) => read(query, response, json)?,
         Call::Write(transaction) if lacks_fencing_token(transaction, response) => return None,
         Call::Write(transaction) => Reply::Committed(written(&transaction.writes[0], response)),
         Call::Commit(transaction) | Call::ReuseId(transaction) => {

@@ -111,6 +111,9 @@ fn encode(call: &Call) -> Message {
             encode_query(query, snapshot)
                 .parameter("snapshot", snapshot.map(|snapshot| &snapshot.id))
         }
+        Call::StaleRead(query, age_max) => encode_query(query, None)
+            .flag("stale", true)
+            .parameter("max_age_ms", *age_max),
         Call::Write(transaction) => encode_write(transaction),
         Call::Commit(transaction) | Call::ReuseId(transaction) => encode_transaction(transaction),
         Call::DeleteMany(page) => Message::new("DELETE /keys").page(page, None),

@@ -70,6 +70,17 @@ const KINDS: [(usize, Option<Feature>, Draw); 21] = [
 /// The delimiters of listings, which take turns.
 const DELIMITERS: [&[&str]; 7] = [&[], &["/"], &[], &["a", "/1"], &[], &["é", "0", "n/"], &[]];
 
+/// The greatest ages of stale reads, which take turns.
+const AGES_MS: [Option<u64>; 4] = [None, Some(100), None, Some(2_000)];
+
+fn may_be_stale(query: &Query) -> bool {
+    match query {
+        Query::Get(..) | Query::Head(..) | Query::Values(_) | Query::Page(_) => true,
+        Query::List { is_consistent, .. } | Query::Count { is_consistent, .. } => !is_consistent,
+        Query::DryRun(_) | Query::Backup => false,
+    }
+}
+
 /// Lets each put keep the expiry, unless it holds its key or follows the deletion of a range.
 fn keep_ttls(writes: &mut [Write]) {
     for write in writes
@@ -108,7 +119,12 @@ impl Generator {
         {
             keep_ttls(&mut transaction.writes);
         }
-        call
+        match call {
+            Call::Read(query, None) if self.calls.is_multiple_of(3) && may_be_stale(&query) => {
+                Call::StaleRead(query, AGES_MS[self.calls % AGES_MS.len()])
+            }
+            call => call,
+        }
     }
 
     pub(super) fn watch(&mut self) -> WatchRequest {

@@ -33,6 +33,10 @@ pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
         "POST /cluster/replicas?count=0",
         &["cluster_conflict", "invalid_query"],
     ),
+    admin(
+        "POST /cluster/leader-zone?zone=nowhere",
+        &["cluster_conflict"],
+    ),
     admin("POST /testing/reset?reload=false", &["forbidden"]),
 ];
 

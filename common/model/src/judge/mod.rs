@@ -4,7 +4,7 @@
 //! Those events name the order of the changes of each key, and their versions. The judge checks them as well.
 //!
 //! 1. `responses` checks each reply by itself: rights, errors, and the form of pages.
-//! 2. `outcomes`, `snapshots` and `watches` check the rules that span several calls.
+//! 2. `outcomes`, `snapshots`, `stale_reads` and `watches` check the rules that span several calls.
 //! 3. `steps` splits the calls into steps, each of which has to happen at one moment.
 //! 4. `search` looks for an order of the steps that agrees with real time, the events and the specification.
 //!
@@ -18,6 +18,7 @@ mod outcomes;
 mod responses;
 mod search;
 mod snapshots;
+mod stale_reads;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub use self::history::{Environment, Event, History, Moment, Record, Watch};
 ///
 /// The first anomaly. Its text begins with the kind of the anomaly.
 pub fn judge(history: &History) -> Result<(), String> {
+    let history = &stale_reads::check_and_remove(history)?;
     for record in &history.records {
         responses::check(record, history).map_err(|anomaly| format!("{anomaly}: {record}"))?;
     }

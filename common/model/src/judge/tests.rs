@@ -128,6 +128,41 @@ fn assert_tells_apart<T>(history: impl Fn(T) -> History, legal: T, illegal: T, a
 }
 
 #[test]
+fn stale_read_shows_only_committed_values() {
+    let history = |(is_cluster, found)| {
+        let mut history = new().put(0, "1").put(100, "2").put(300, "3");
+        history.environment.is_cluster = is_cluster;
+        let found = Rows {
+            rows: vec![found],
+            ..Rows::default()
+        };
+        history.call(
+            200,
+            Call::StaleRead(Query::Values(vec![KEY.into()]), None),
+            Reply::Rows(found),
+        )
+    };
+    let prepared = Row {
+        value: Some("9".into()),
+        ..row("2")
+    };
+    for illegal in [row("3"), row("9"), prepared] {
+        assert_tells_apart(
+            history,
+            (true, row("1")),
+            (true, illegal),
+            "a stale read has a value",
+        );
+    }
+    assert_tells_apart(
+        history,
+        (false, row("2")),
+        (false, row("1")),
+        "a read has the wrong version",
+    );
+}
+
+#[test]
 fn read_is_stale_only_after_the_write_has_ended() {
     let history = |time| new().put(0, "1").put(100, "2").read(time, None, Some("1"));
     assert_tells_apart(history, 105, 115, "a read has the wrong version");

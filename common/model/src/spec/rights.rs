@@ -96,10 +96,13 @@ impl Token {
         match call {
             Call::Read(Query::Backup, _) => self.is_admin(),
             Call::Read(Query::DryRun(range), _) => self.updates(&range.prefix),
-            Call::Read(query @ (Query::List { .. } | Query::Count { .. }), _) => {
+            Call::Read(query @ (Query::List { .. } | Query::Count { .. }), _)
+            | Call::StaleRead(query @ (Query::List { .. } | Query::Count { .. }), _) => {
                 !self.readable(&query.keys()[0]).is_empty()
             }
-            Call::Read(query, _) => query.keys().iter().all(|range| self.reads(&range.prefix)),
+            Call::Read(query, _) | Call::StaleRead(query, _) => {
+                query.keys().iter().all(|range| self.reads(&range.prefix))
+            }
             Call::Write(transaction) | Call::Commit(transaction) | Call::ReuseId(transaction) => {
                 uses_keys && self.permits_transaction(transaction)
             }
@@ -136,7 +139,7 @@ impl Token {
     }
 
     /// Whether the token may read a key, or all keys of a prefix.
-    fn reads(&self, keys: &str) -> bool {
+    pub(crate) fn reads(&self, keys: &str) -> bool {
         self.read.iter().any(|prefix| keys.starts_with(prefix))
     }
 

@@ -8,18 +8,21 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use rustls::{ClientConfig, ClientConnection};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     net::TcpStream,
     runtime::{self, Runtime},
     time::{sleep, timeout},
 };
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_rustls::TlsConnector;
 use trandb_common::limits::VALUE_BYTES_MAX;
 
-use super::credentials::{METERED_TOKEN, TOKEN};
+use super::credentials::{METERED_TOKEN, RIVAL_TOKEN};
 use crate::{protocol::parse_response, stats::Goal};
 
 const CONNECT_ALL_TIMEOUT: Duration = Duration::from_mins(2);
+
+/// The goal beside a flood that only fair shares hold back.
+pub(super) const FAIR_SHARE: Goal = Goal::AtLeast(0.45);
 
 /// One kind of abuse.
 pub(super) struct Abuse {
@@ -74,7 +77,7 @@ impl Abuse {
                 "2,000 slow bodies",
                 goal,
                 2_000,
-                Trickle(put(TOKEN, VALUE_BYTES_MAX, 1)),
+                Trickle(put(RIVAL_TOKEN, VALUE_BYTES_MAX, 1)),
             ),
             (
                 "256 floods, refused token",
@@ -90,9 +93,9 @@ impl Abuse {
             ),
             (
                 "256 floods, token without a rate",
-                Goal::None,
+                FAIR_SHARE,
                 256,
-                small(TOKEN),
+                small(RIVAL_TOKEN),
             ),
             (
                 "32 largest bodies, refused token",
@@ -108,9 +111,9 @@ impl Abuse {
             ),
             (
                 "32 largest bodies, token without a rate",
-                Goal::None,
+                FAIR_SHARE,
                 32,
-                largest(TOKEN),
+                largest(RIVAL_TOKEN),
             ),
         ];
         kinds
@@ -126,20 +129,19 @@ impl Abuse {
     /// Returns when all connections are established. The abuse lasts until the runtime is dropped.
     pub(super) fn start(
         &self,
-        address: SocketAddr,
-        tls: &Arc<ClientConfig>,
+        addresses: &[SocketAddr],
+        tls: Option<&Arc<ClientConfig>>,
     ) -> anyhow::Result<Runtime> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
             .build()?;
-        let target = Target {
-            address,
-            tls: Arc::clone(tls),
-        };
         let connect_all = async {
-            for _ in 0..self.connections {
-                target.clone().spawn(self.behaviour.clone()).await?;
+            for &address in addresses.iter().cycle().take(self.connections) {
+                let tls = tls.cloned();
+                Target { address, tls }
+                    .spawn(self.behaviour.clone())
+                    .await?;
             }
             anyhow::Ok(())
         };
@@ -153,8 +155,13 @@ impl Abuse {
 #[derive(Clone)]
 struct Target {
     address: SocketAddr,
-    tls: Arc<ClientConfig>,
+    tls: Option<Arc<ClientConfig>>,
 }
+
+/// A connection with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Target {
     /// Connects, and continues in the background.
@@ -163,7 +170,8 @@ impl Target {
             Behaviour::Idle => tokio::spawn(hold(TcpStream::connect(self.address).await?)),
             Behaviour::HalfOpen => {
                 let (mut socket, mut hello) = (TcpStream::connect(self.address).await?, Vec::new());
-                ClientConnection::new(self.tls, self.address.ip().into())?.write_tls(&mut hello)?;
+                ClientConnection::new(self.tls.context("no TLS")?, self.address.ip().into())?
+                    .write_tls(&mut hello)?;
                 socket.write_all(&hello).await?;
                 socket.read_u8().await?;
                 tokio::spawn(hold(socket))
@@ -190,12 +198,13 @@ impl Target {
         Ok(())
     }
 
-    async fn connect(&self) -> anyhow::Result<TlsStream<TcpStream>> {
+    async fn connect(&self) -> anyhow::Result<Box<dyn Stream>> {
         let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
-        Ok(TlsConnector::from(Arc::clone(&self.tls))
-            .connect(self.address.ip().into(), socket)
-            .await?)
+        Ok(match self.tls.clone().map(TlsConnector::from) {
+            Some(tls) => Box::new(tls.connect(self.address.ip().into(), socket).await?),
+            None => Box::new(socket),
+        })
     }
 }
 
@@ -203,12 +212,12 @@ async fn hold(_socket: TcpStream) {
     pending::<()>().await;
 }
 
-async fn send(stream: &mut TlsStream<TcpStream>, bytes: &[u8]) -> std::io::Result<()> {
+async fn send(stream: &mut impl Stream, bytes: &[u8]) -> std::io::Result<()> {
     stream.write_all(bytes).await?;
     stream.flush().await
 }
 
-async fn exchange(stream: &mut TlsStream<TcpStream>, request: &[u8]) -> anyhow::Result<()> {
+async fn exchange(stream: &mut impl Stream, request: &[u8]) -> anyhow::Result<()> {
     send(stream, request).await?;
     let mut response = Vec::with_capacity(1024);
     while parse_response(&response)?.is_none() {

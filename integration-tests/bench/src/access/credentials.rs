@@ -16,6 +16,9 @@ use crate::{
 /// A token of the usual length, with rights to all keys.
 pub(super) const TOKEN: &str = "benchmark-token-without-any-rate-limits";
 
+/// Like [`TOKEN`], under another name.
+pub(super) const RIVAL_TOKEN: &str = "benchmark-token-of-a-rival-without-rate";
+
 /// A token with [`RATE`].
 pub(super) const METERED_TOKEN: &str = "benchmark-token-with-a-rate";
 
@@ -33,18 +36,19 @@ impl Credentials {
     pub(super) fn create(directory: &Path) -> anyhow::Result<Self> {
         let path = |name| directory.join(name).display().to_string();
         trial::write_certificates(directory, &[], Duration::from_hours(24))?;
-        let entry = |token, rate| TokenEntry {
+        let entry = |name, token, rate| TokenEntry {
             read: vec![String::new()].into(),
             write: vec![String::new()].into(),
             rate,
-            ..TokenEntry::new("bench", token)
+            ..TokenEntry::new(name, token)
         };
         std::fs::write(
             path("tokens"),
             format!(
-                "{}\n{}\n",
-                entry(TOKEN, None),
-                entry(METERED_TOKEN, NonZeroU32::new(RATE))
+                "{}\n{}\n{}\n",
+                entry("bench", TOKEN, None),
+                entry("rival", RIVAL_TOKEN, None),
+                entry("metered", METERED_TOKEN, NonZeroU32::new(RATE))
             ),
         )?;
         let mut authorities = RootCertStore::empty();

@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use self::{abuse::Abuse, credentials::Credentials};
+use self::{
+    abuse::{Abuse, FAIR_SHARE},
+    credentials::Credentials,
+};
 use crate::{
+    cluster::nodes::Nodes,
     compare::{Comparison, Ratio, Settings, Side, evaluate, measure_window},
     load::{self, Load},
     process::sleep,
@@ -42,6 +46,15 @@ impl Subject {
     }
 }
 
+/// The database under abuse.
+#[derive(Clone, Copy)]
+enum Setup {
+    /// With TLS.
+    OneServer,
+    /// Without TLS. Both the abusers and the measured clients connect to all nodes.
+    ThreeNodes,
+}
+
 struct Bench<'a> {
     launcher: &'a ServerLauncher,
     settings: &'a Settings,
@@ -61,7 +74,14 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
     };
     bench.measure_costs()?;
     for abuse in Abuse::all() {
-        bench.measure_under(&abuse).context(abuse.name)?;
+        bench
+            .measure_under(&abuse, Setup::OneServer)
+            .context(abuse.name)?;
+        if abuse.goal == FAIR_SHARE {
+            bench
+                .measure_under(&abuse, Setup::ThreeNodes)
+                .context(abuse.name)?;
+        }
     }
     Ok(bench.report)
 }
@@ -69,7 +89,10 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
 impl Bench<'_> {
     /// Starts a server and writes all keys.
     fn start(&self, flags: &[&str], codec: Box<dyn Codec>) -> anyhow::Result<Subject> {
-        let server = self.launcher.trandb(flags)?;
+        self.fill(self.launcher.trandb(flags)?, codec)
+    }
+
+    fn fill(&self, server: Server, codec: Box<dyn Codec>) -> anyhow::Result<Subject> {
         let fill = Load {
             duration: load::DURATION_MAX,
             ..self.settings.load(Mix::fill(self.settings.keys), 1)
@@ -146,27 +169,32 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Compares windows with and without abuse on one server. The measured clients connect during the abuse.
-    fn measure_under(&mut self, abuse: &Abuse) -> anyhow::Result<()> {
+    /// Compares windows with and without abuse. The measured clients connect during the abuse.
+    fn measure_under(&mut self, abuse: &Abuse, setup: Setup) -> anyhow::Result<()> {
         let Self {
             settings,
             credentials,
             ..
         } = &*self;
-        let name = format!("abuse: {}", abuse.name);
+        let name = match setup {
+            Setup::OneServer => format!("abuse: {}", abuse.name),
+            Setup::ThreeNodes => format!("abuse of three nodes: {}", abuse.name),
+        };
         if settings.skips(&name) {
             return Ok(());
         }
         let limit = format!("{MEMORY_LIMIT_MIB}MiB");
-        let flags = [
-            credentials.tls_flags(),
-            ["--tokens", &credentials.tokens, "--memory-limit", &limit],
-        ]
-        .concat();
-        let subject = self.start(
-            &flags,
-            credentials.encrypt(credentials::codec_with_token(settings.value_size)),
-        )?;
+        let flags = ["--tokens", &credentials.tokens, "--memory-limit", &limit];
+        let codec = credentials::codec_with_token(settings.value_size);
+        let subject = match setup {
+            Setup::OneServer => self.start(
+                &[credentials.tls_flags(), flags].concat(),
+                credentials.encrypt(codec),
+            )?,
+            Setup::ThreeNodes => {
+                self.fill(Nodes::start(self.launcher, &flags)?.into_server()?, codec)?
+            }
+        };
         let side = subject.side(settings.load(
             Mix {
                 writes_percent: 50,
@@ -177,7 +205,7 @@ impl Bench<'_> {
         let (mut with, mut without) = (Vec::new(), Vec::new());
         for _ in 0..settings.pairs.div_ceil(2) {
             without.push(measure_window(&side)?);
-            let abusers = abuse.start(subject.server.address(), &credentials.tls)?;
+            let abusers = abuse.start(subject.server.addresses(), subject.codec.tls().as_ref())?;
             sleep(SETTLE_TIME);
             with.extend([measure_window(&side)?, measure_window(&side)?]);
             drop(abusers);

@@ -132,7 +132,7 @@ pub fn failover(
         &mut report,
         &format!("{event}: seconds until a write of its shard"),
         &mut gaps,
-        [Goal::AtMost(1.0), Goal::None, Goal::None],
+        [Goal::AtMost(0.35), Goal::None, Goal::AtMost(0.6)],
     )?;
     add_percentiles(
         &mut report,

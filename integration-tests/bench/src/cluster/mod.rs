@@ -10,7 +10,7 @@
 mod client;
 mod etcd;
 mod failover;
-mod nodes;
+pub(crate) mod nodes;
 mod replacement;
 mod resharding;
 

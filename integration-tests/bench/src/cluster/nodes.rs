@@ -30,7 +30,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The nodes of a cluster. They are killed on drop.
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     program: PathBuf,
     nodes: Vec<Node>,
 }
@@ -45,7 +45,7 @@ struct Node {
 
 impl Nodes {
     /// Starts all nodes with additional flags, and waits until they are ready.
-    pub(super) fn start(launcher: &ServerLauncher, flags: &[&str]) -> anyhow::Result<Self> {
+    pub(crate) fn start(launcher: &ServerLauncher, flags: &[&str]) -> anyhow::Result<Self> {
         Self::start_with(launcher, |_| {
             flags.iter().map(ToString::to_string).collect()
         })
@@ -188,7 +188,7 @@ impl Nodes {
     }
 
     /// Combines the nodes into one server.
-    pub(super) fn into_server(self) -> anyhow::Result<Server> {
+    pub(crate) fn into_server(self) -> anyhow::Result<Server> {
         let addresses = self.addresses();
         let processes = self.nodes.into_iter().filter_map(|node| node.process);
         Server::new(

@@ -77,6 +77,8 @@ pub enum MapCommand {
     ReshardPartitioned(NonZeroU16, BTreeSet<NodeId>, Partitioning),
     /// Like [`RecordShardsWithout`](Self::RecordShardsWithout), for splits by these patterns.
     RecordPartitionedShards(NonZeroU16, BTreeSet<NodeId>, Partitioning),
+    /// Sets the zone whose members should lead. An empty one ends the preference.
+    SetLeaderZone(String),
 }
 
 /// A request for a node id.

@@ -65,6 +65,7 @@ use crate::{
 mod bootstrap_plan;
 mod cluster_config;
 mod command;
+mod encoding;
 mod partitions;
 mod placement;
 mod resharding;
@@ -178,6 +179,9 @@ pub struct ClusterMap {
     /// The patterns that a resharding has chosen. Not in the encoding of earlier versions either.
     #[serde(skip)]
     partitioning: Partitioning,
+    /// The zone whose members should lead; empty for none. Not in the encoding of earlier versions either.
+    #[serde(skip)]
+    leader_zone: String,
 }
 
 impl ClusterMap {
@@ -214,53 +218,10 @@ impl ClusterMap {
             replicas: None,
             resharding: None,
             partitioning: Partitioning::NONE,
+            leader_zone: String::new(),
         };
         map.place_groups();
         map
-    }
-
-    /// Encodes the map. The fields of later versions follow the others, as far as they are in use.
-    pub fn encode(&self) -> Vec<u8> {
-        let encoded = match (self.replicas, &self.resharding) {
-            (Some(replicas), Some(resharding)) if !self.partitioning.is_empty() => {
-                postcard::to_stdvec(&(
-                    self,
-                    &self.departing,
-                    replicas,
-                    resharding,
-                    &self.partitioning,
-                ))
-            }
-            (Some(replicas), Some(resharding)) => {
-                postcard::to_stdvec(&(self, &self.departing, replicas, resharding))
-            }
-            (Some(replicas), None) => postcard::to_stdvec(&(self, &self.departing, replicas)),
-            (None, _) if self.departing.is_empty() => postcard::to_stdvec(self),
-            (None, _) => postcard::to_stdvec(&(self, &self.departing)),
-        };
-        encoded.expect("a map can always be encoded")
-    }
-
-    /// Decodes the result of [`encode`](Self::encode).
-    pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
-        let (mut map, mut rest): (Self, _) = postcard::take_from_bytes(bytes)?;
-        if !rest.is_empty() {
-            (map.departing, rest) = postcard::take_from_bytes(rest)?;
-        }
-        if !rest.is_empty() {
-            let replicas;
-            (replicas, rest) = postcard::take_from_bytes(rest)?;
-            map.replicas = Some(replicas);
-        }
-        if !rest.is_empty() {
-            let resharding;
-            (resharding, rest) = postcard::take_from_bytes(rest)?;
-            map.resharding = Some(resharding);
-        }
-        if !rest.is_empty() {
-            map.partitioning = postcard::from_bytes(rest)?;
-        }
-        Ok(map)
     }
 
     /// The plan that the cluster was created from.
@@ -276,6 +237,11 @@ impl ClusterMap {
     /// The number of voters in each shard, if there are that many members.
     pub fn replicas(&self) -> NonZeroU8 {
         self.replicas.unwrap_or(self.plan.config.replicas)
+    }
+
+    /// The zone whose members should lead, if there is one.
+    pub fn leader_zone(&self) -> Option<&str> {
+        Some(self.leader_zone.as_str()).filter(|zone| !zone.is_empty())
     }
 
     /// Incremented by each change.
@@ -489,6 +455,15 @@ impl ClusterMap {
         MapReply::Ack
     }
 
+    fn set_leader_zone(&mut self, zone: &str) -> MapReply {
+        if zone != self.leader_zone {
+            zone.clone_into(&mut self.leader_zone);
+            self.place_groups();
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
     fn set_liveness(&mut self, node: NodeId, dead: bool) -> MapReply {
         let mut members = self.members.values_mut();
         let member = members.find(|one| one.node == node);
@@ -574,6 +549,7 @@ impl ClusterMap {
             .map(|member| PlacementNode {
                 id: member.node,
                 zone: &member.info.zone,
+                is_in_leader_zone: self.leader_zone() == Some(&member.info.zone),
                 is_up: member.state == MemberState::Up,
                 is_dead: member.state == MemberState::Dead,
             })
@@ -624,6 +600,7 @@ impl StateMachine for ClusterMap {
             MapCommand::Remove { node } => self.remove(*node),
             MapCommand::Retire { node } => self.retire(*node),
             MapCommand::SetReplicas(replicas) => self.set_replicas(*replicas),
+            MapCommand::SetLeaderZone(zone) => self.set_leader_zone(zone),
             MapCommand::Reshard(target) => self.reshard(*target, &BTreeSet::new()),
             MapCommand::RecordShards(count) => {
                 self.record_layout(*count, &BTreeSet::new(), &Partitioning::NONE)
@@ -668,6 +645,7 @@ impl StateMachine for ClusterMap {
                 } = info;
                 COMMAND_BYTES + name.len() + peer_addr.len() + client_addr.len() + zone.len()
             }
+            MapCommand::SetLeaderZone(zone) => COMMAND_BYTES + zone.len(),
             MapCommand::Leave { .. }
             | MapCommand::SetLiveness { .. }
             | MapCommand::Remove { .. }

@@ -10,6 +10,8 @@ pub(super) struct PlacementNode<'a> {
     pub(super) id: NodeId,
     /// Its failure zone. An empty one is shared with no other node.
     pub(super) zone: &'a str,
+    /// Whether its zone should have a voter and the leader of each group.
+    pub(super) is_in_leader_zone: bool,
     /// Whether it can lead.
     pub(super) is_up: bool,
     /// Whether other nodes should take over its replicas.
@@ -64,6 +66,9 @@ pub(super) fn assign_voters(
     }
     // Each move reduces the zone conflicts, or keeps them and balances the load: both loops end.
     while groups.iter_mut().any(|group| balancer.spread_zones(group)) {}
+    for group in &mut *groups {
+        balancer.cover_leader_zone(group);
+    }
     while balancer.rebalance(groups) {}
 }
 
@@ -147,6 +152,34 @@ impl Balancer<'_> {
         true
     }
 
+    fn is_in_leader_zone(&self, id: NodeId) -> bool {
+        self.nodes
+            .iter()
+            .any(|node| node.id == id && node.is_in_leader_zone)
+    }
+
+    /// Moves a voter into the leaders' zone if the group has none there. That happens with more zones than replicas.
+    fn cover_leader_zone(&mut self, group: &mut BTreeSet<NodeId>) {
+        if group.iter().any(|node| self.is_in_leader_zone(*node)) {
+            return;
+        }
+        let from = group.iter().copied().max_by_key(|node| self.load(*node));
+        let to = self
+            .non_voters(group)
+            .filter(|node| self.is_in_leader_zone(*node))
+            .min_by_key(|node| self.load(*node));
+        if let Some((from, to)) = from.zip(to) {
+            self.move_voter(group, from, to);
+        }
+    }
+
+    /// Whether a move takes the group's only voter out of the leaders' zone.
+    fn uncovers_leader_zone(&self, group: &BTreeSet<NodeId>, from: NodeId, to: NodeId) -> bool {
+        self.is_in_leader_zone(from)
+            && !self.is_in_leader_zone(to)
+            && self.zone_conflicts(group, from) == 0
+    }
+
     /// Moves one replica to a node with at least two replicas less, unless that adds a zone
     /// conflict. Returns whether there was such a move.
     fn rebalance(&mut self, groups: &mut [&mut BTreeSet<NodeId>]) -> bool {
@@ -160,6 +193,7 @@ impl Balancer<'_> {
                 let found = groups.iter_mut().find(|group| {
                     group.contains(&from)
                         && !group.contains(&to)
+                        && !self.uncovers_leader_zone(group, from, to)
                         && self.zone_conflicts_after_move(group, from, to)
                             <= self.zone_conflicts(group, from)
                 });
@@ -173,7 +207,7 @@ impl Balancer<'_> {
     }
 }
 
-/// Chooses a leader for each group: a voter that is up, with balanced numbers of leaders.
+/// Chooses a leader for each group: a voter that is up, in the leaders' zone if possible, with balanced numbers of leaders.
 pub(super) fn assign_leaders<'a>(
     groups: impl Iterator<Item = &'a BTreeSet<NodeId>>,
     nodes: &[PlacementNode<'_>],
@@ -184,7 +218,7 @@ pub(super) fn assign_leaders<'a>(
             let voters = nodes.iter().filter(|node| group.contains(&node.id));
             let fewest = voters.min_by_key(|node| {
                 let so_far = leads.get(&node.id).copied().unwrap_or(0);
-                (!node.is_up, so_far)
+                (!node.is_up, !node.is_in_leader_zone, so_far)
             });
             let leader = fewest.map_or(NodeId::NONE, |node| node.id);
             *leads.entry(leader).or_insert(0) += 1;
@@ -205,6 +239,7 @@ mod tests {
         let node = |(node, (zone, is_up)): (u64, &(usize, bool))| PlacementNode {
             id: NodeId(node),
             zone: ZONES[*zone],
+            is_in_leader_zone: false,
             is_up: *is_up,
             is_dead: false,
         };
@@ -297,6 +332,27 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn leader_zone_gets_a_voter_and_the_leader_of_each_group(
+            zones in prop::collection::vec((0..4_usize, Just(true)), 1..9),
+            groups in 1..12_usize,
+            replicas in 1..4_usize,
+        ) {
+            let mut nodes = nodes_in_zones(&[zones, vec![(1, true)]].concat());
+            let mut groups = vec![BTreeSet::new(); groups];
+            assign(&mut groups, &nodes, replicas);
+            for node in &mut nodes {
+                node.is_in_leader_zone = node.zone == ZONES[1];
+            }
+            assign(&mut groups, &nodes, replicas);
+            for leader in assign_leaders(groups.iter(), &nodes) {
+                prop_assert!(nodes.iter().any(|node| node.id == leader && node.is_in_leader_zone));
+            }
+            let settled = groups.clone();
+            assign(&mut groups, &nodes, replicas);
+            prop_assert_eq!(groups, settled, "a second run changes nothing");
+        }
+
         #[test]
         fn placement_is_complete_balanced_and_stable(
             zones in prop::collection::vec((0..4_usize, any::<bool>()), 1..9),

@@ -344,6 +344,7 @@ fn command() -> impl Strategy<Value = MapCommand> {
             .prop_map(|(incarnation, name, supersedes)| register(incarnation, name, supersedes)),
         1 => (0..12_u64).prop_map(|node| MapCommand::Leave { node: NodeId(node) }),
         1 => (0..12_u64).prop_map(remove),
+        1 => "z?".prop_map(MapCommand::SetLeaderZone),
         1 => (1..6_u8).prop_map(|count| MapCommand::SetReplicas(NonZeroU8::new(count).expect("not 0"))),
         1 => (2..9_u16).prop_map(|count| MapCommand::Reshard(NonZeroU16::new(count).expect("not 0"))),
     ]

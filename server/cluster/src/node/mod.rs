@@ -456,6 +456,17 @@ impl Node {
         member.admin.set_replicas(replicas, deadline).await
     }
 
+    /// Sets the zone whose members should lead; an empty one ends the preference. Returns once that is decided: the leaders
+    /// then hand over. Idempotent.
+    ///
+    /// # Errors
+    ///
+    /// Nothing has changed, except after [`AdminError::Unknown`].
+    pub async fn set_leader_zone(&self, zone: String, deadline: Instant) -> Result<(), AdminError> {
+        let member = self.member.get().ok_or(AdminError::Unknown)?;
+        member.admin.set_leader_zone(zone, deadline).await
+    }
+
     /// Doubles the shards until there are `count`. Returns once that is decided: the leaders then split one shard after
     /// another. Without patterns in `partitioning` the cluster keeps its own. Idempotent.
     ///

@@ -7,6 +7,7 @@
 //! | connecting | the Hellos were exchanged | connected |
 //! | connecting | no connection, or a refusal: all waiting calls fail | pausing |
 //! | connected | an error, an unresponsive peer, or an unanswered call: all calls that were sent fail | waiting, or pausing if no call was answered |
+//! | connected | the peer closes a connection over which it has answered: all calls that were sent fail | connecting |
 //! | connected | no call for [`CONNECTION_IDLE_TIMEOUT`] | closed |
 //! | pausing | the delay ends, which doubles each time | waiting |
 //!
@@ -15,8 +16,8 @@
 //! itself ([`GroupId::NODE`]) fail at once while the link is pausing, so that their caller can try
 //! another node.
 //!
-//! A call whose deadline passes is cancelled. If the peer has answered no later call or ping
-//! either, the connection counts as lost: a network may drop all of its packets without either end
+//! A call whose deadline passes is cancelled. If the peer has sent nothing since the call
+//! began, the connection counts as lost: a network may drop all of its packets without either end
 //! noticing. Otherwise only that one response is late, and the other calls continue.
 
 use std::{
@@ -74,10 +75,14 @@ struct State {
     last_number: u64,
     /// The highest number that was answered over this connection.
     last_answered: u64,
+    /// The time of the last message from the peer.
+    heard_at: Option<Instant>,
     /// The time of the last message from the peer, or of the first call that it has to answer.
     silent_since: Instant,
     /// The reason why there is no connection, while the link is pausing.
     unreachable: Option<TransportError>,
+    /// Whether the peer has closed the last connection, and has not accepted a new one.
+    has_hung_up: bool,
     /// Whether the connection must be dropped.
     broken: bool,
     /// Whether the link's task has ended.
@@ -98,8 +103,10 @@ impl Link {
             calls: BTreeMap::new(),
             last_number: 0,
             last_answered: 0,
+            heard_at: None,
             silent_since: Instant::now(),
             unreachable: None,
+            has_hung_up: false,
             broken: false,
             closed: false,
         };
@@ -114,6 +121,11 @@ impl Link {
     /// No code panics while it holds the lock, so poisoning can be ignored.
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`Transport::has_hung_up`](crate::transport::Transport::has_hung_up).
+    pub(super) fn has_hung_up(&self) -> bool {
+        self.state().has_hung_up
     }
 
     /// Begins a call to the node `to`.
@@ -163,16 +175,18 @@ impl Link {
         Ok(Call {
             link,
             number,
+            began: now,
             response,
         })
     }
 
     /// Cancels a call whose deadline has passed. Returns whether the request was sent, at least in
     /// part.
-    fn time_out_call(&self, number: u64) -> bool {
+    fn time_out_call(&self, number: u64, began: Instant) -> bool {
         let mut state = self.state();
         let sent = !state.outbox.remove(number);
-        if sent && state.calls.contains_key(&number) && state.last_answered < number {
+        let is_silent = state.last_answered < number && state.heard_at <= Some(began);
+        if sent && state.calls.contains_key(&number) && is_silent {
             state.broken = true;
             self.broken.notify_one();
         }
@@ -279,6 +293,7 @@ impl Link {
         }
         state.last_answered = state.last_answered.max(number);
         state.silent_since = Instant::now();
+        state.heard_at = Some(state.silent_since);
         drop(state);
         // The caller of a late response may have given up.
         if let Some(response) = response
@@ -302,6 +317,7 @@ impl State {
 pub(super) struct Call {
     link: Arc<Link>,
     number: u64,
+    began: Instant,
     response: oneshot::Receiver<CallResult>,
 }
 
@@ -313,7 +329,7 @@ impl Call {
                 "the link was closed".to_owned(),
             )),
             Err(_) => Err(TransportError::TimedOut {
-                sent: self.link.time_out_call(self.number),
+                sent: self.link.time_out_call(self.number, self.began),
             }),
         }
     }
@@ -377,10 +393,13 @@ impl LinkTask {
         let mut delays = new_delays();
         // Repeated failures are logged once.
         let mut logged_error = None;
+        // A new connection shows whether a peer that has hung up is still alive.
+        let mut calls_back = false;
         loop {
-            if timeout(CONNECTION_IDLE_TIMEOUT, self.wait_for_call())
-                .await
-                .is_err()
+            if !std::mem::take(&mut calls_back)
+                && timeout(CONNECTION_IDLE_TIMEOUT, self.wait_for_call())
+                    .await
+                    .is_err()
                 && self.link.close_if_unused()
             {
                 return;
@@ -400,6 +419,7 @@ impl LinkTask {
                         return;
                     }
                     if self.link.state().last_answered > 0 {
+                        calls_back = self.link.has_hung_up();
                         delays = new_delays();
                         continue;
                     }
@@ -460,6 +480,7 @@ impl LinkTask {
         {
             let mut state = self.link.state();
             state.last_answered = 0;
+            state.has_hung_up = false;
             state.broken = false;
             state.silent_since = Instant::now();
         }
@@ -485,6 +506,7 @@ impl LinkTask {
             return false;
         }
         debug!(member = self.member(), addr, reason = %end, "lost a connection to a peer");
+        self.link.state().has_hung_up = matches!(end, CloseReason::Closed | CloseReason::Io(_));
         let error = TransportError::Disconnected(end.to_string());
         self.link.fail_calls(true, &error);
         true

@@ -25,7 +25,7 @@ use super::{
     stream::{CloseReason, Reader, WriterAction, write_batches, write_message},
 };
 use crate::{
-    ids::NodeId,
+    ids::{GroupId, NodeId},
     limits::{
         CALLS_MAX, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, INCOMING_CONNECTIONS_MAX,
         LINGER_TIMEOUT, PING_INTERVAL, QUEUE_BYTES_MAX,
@@ -255,7 +255,13 @@ impl<H: Handler> IncomingConnection<H> {
             return Err(Refusal::ShuttingDown);
         }
         let state = self.responses.state();
-        let bytes = state.request_bytes + state.outbox.bytes() + request.body.len();
+        // The responses to Raft are small, and must not wait for room behind large values.
+        let unsent = if request.group == GroupId::NODE {
+            state.outbox.bytes()
+        } else {
+            0
+        };
+        let bytes = state.request_bytes + unsent + request.body.len();
         if self.handlers.len() >= CALLS_MAX || bytes > QUEUE_BYTES_MAX {
             return Err(Refusal::Busy);
         }

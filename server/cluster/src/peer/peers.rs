@@ -165,4 +165,14 @@ impl Transport for Peers {
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
         call.response(deadline).await
     }
+
+    fn has_hung_up(&self, node: &Address) -> bool {
+        self.addresses.route(node).is_ok_and(|address| {
+            let links = self.links();
+            links
+                .by_address
+                .get(&address)
+                .is_some_and(|link| link.has_hung_up())
+        })
+    }
 }

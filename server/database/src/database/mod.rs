@@ -9,6 +9,7 @@ mod present_keys;
 mod ranges;
 mod session_deletion;
 mod sessions;
+mod stale;
 
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
@@ -27,7 +28,7 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use self::{key_wait::KeyWait, session_deletion::SessionDeletions};
-pub use self::{present_keys::PresentKeys, ranges::ShownTtl};
+pub use self::{present_keys::PresentKeys, ranges::ShownTtl, stale::StaleRead};
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,

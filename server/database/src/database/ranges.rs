@@ -305,7 +305,7 @@ impl<S: Shards> Database<S> {
     }
 }
 
-fn key_page(keys: Vec<ListedEntry>, limit: usize, folders: &Folders) -> KeyPage {
+pub(super) fn key_page(keys: Vec<ListedEntry>, limit: usize, folders: &Folders) -> KeyPage {
     let row =
         |listed: ListedEntry| KeyInfo::new(listed.key, listed.version, listed.size, listed.ttl);
     let mut page = KeyPage::new(keys.into_iter().map(row).collect(), limit, None);

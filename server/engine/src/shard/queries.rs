@@ -57,7 +57,8 @@ impl Shard {
         (count as u64, entries.next().map(Entry::to_key))
     }
 
-    fn list_folders(&self, query: &FolderQuery) -> Vec<ListedEntry> {
+    /// Like [`list`](Self::list), with one key for each folder.
+    pub fn list_folders(&self, query: &FolderQuery) -> Vec<ListedEntry> {
         let list = if query.has_session_ttls {
             Self::list_copies
         } else {

@@ -60,11 +60,11 @@ function resourcesOf(scrape) {
   const diskUsed = get("disk_size_bytes") - get("disk_free_bytes");
   return [
     ["Memory", get("stored_bytes"), get("stored_max_bytes"), formatBytes, "Delete keys, or raise `--memory-limit`."],
-    ["Outcomes", get("outcomes_bytes"), get("outcomes_max_bytes"), formatBytes, "Acknowledge outcomes, or raise `--memory-limit`."],
+    ["Outcomes", get("outcomes_bytes"), get("outcomes_max_bytes"), formatBytes, "Let clients acknowledge the outcomes of their writes, or raise `--memory-limit`."],
     ["Old values", get("old_values_bytes"), get("old_values_max_bytes"), formatBytes, "Close snapshots: see `trandb snapshot list`."],
     ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of `--data-dir`."],
     ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise `--connections-max`."],
-    ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
+    ["Request buffers", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
   ].map(([name, used, limit, format, remedy]) => ({ name, used, limit, format, remedy, share: used / limit }));
 }
 
@@ -85,7 +85,7 @@ function* clusterFindings(cluster, shards) {
   const about = (some, singular, plural) => subject("Shard", some.map(({ id }) => id), singular, plural);
   for (const [state, tone, predicate, advice] of [
     ["no majority", "problem", "no majority", "Reads and writes of these keys fail. Start the missing nodes, or check this node's network."],
-    ["no leader", "problem", "no leader", "An election takes about a second. If this lasts, run `trandb doctor`."],
+    ["no leader", "problem", "no leader", "An election takes up to a second. If this lasts, run `trandb doctor`."],
     ["diverged", "problem", "replicas that differ", "This is a defect: report it with `trandb doctor --bundle`."],
     ["lagging", "warning", "a lagging replica", "If this lasts, check the disks and the network."],
   ]) {
@@ -101,7 +101,7 @@ function* clusterFindings(cluster, shards) {
   const othersMean = (sizes.reduce((sum, bytes) => sum + bytes, 0) - largest) / (sizes.length - 1);
   if (largest >= UNEVEN_BYTES_MIN && largest > UNEVEN_FACTOR * othersMean) {
     const sentence = `Shard ${sizes.indexOf(largest)} holds ${formatBytes(largest)}, and the others ${formatBytes(othersMean)} on average.`;
-    yield finding("warning", sentence, "No doubling divides a partition. Check that its nodes have the memory for it.");
+    yield finding("warning", sentence, "A partition always stays in one shard. Check that the nodes of this shard have enough memory.");
   }
   const map = cluster.groups.find(({ shard }) => shard === null);
   if (map?.leader === null) {
@@ -124,7 +124,7 @@ function* clusterFindings(cluster, shards) {
     if (names.length === 0) continue;
     const effect = isServing && !shards.some(({ isRemote }) => isRemote) ? "Every shard still has a majority. " : "";
     const them = names.length === 1 ? "it" : "them";
-    const advice = `${effect}Start ${them} again${isServing ? `, or remove ${them} with \`trandb cluster remove\`` : ""}.`;
+    const advice = `${effect}Start the ${names.length === 1 ? "node" : "nodes"} again${isServing ? `, or remove ${them} with \`trandb cluster remove\`` : ""}.`;
     yield finding("warning", `${subject("Node", names, singular, plural)} ${state}.`, advice);
   }
   if (cluster.clustered && cluster.node === null) {
@@ -139,10 +139,14 @@ function* nodeFindings(scrape, errors) {
     yield finding("problem", "This server's disk does not respond.", "Check the disk of `--data-dir`.");
   }
   if (scrape.value("disk_full") > 0) {
-    yield finding("problem", "This server's disk is full.", "Values are refused. Free space on the disk of `--data-dir`, or delete keys.");
+    yield finding("problem", "This server's disk is full.", "Writes of values are refused. Free space on the disk of `--data-dir`, or delete keys.");
   }
   for (const { name, share, remedy } of resourcesOf(scrape)) {
     if (share > FULL_SHARE) yield finding("problem", `${name}: ${Math.floor(share * 100)} % of the limit is used.`, remedy);
+  }
+  const slowed = scrape.samples("token_delayed_requests_total").filter(({ rate }) => rate > 0).map(({ token }) => visible(token));
+  if (slowed.length > 0) {
+    yield finding("warning", `${subject("Token", slowed, "is", "are")} being slowed.`, "This server is saturated. It delays its busiest tokens, so that the others get their share.");
   }
   if (errors.length > 0) yield finding("warning", "Requests are failing.", `Errors: ${errors.join(", ")}.`);
   for (const { setting, value } of scrape.samples("reload_failing")) {

@@ -30,6 +30,29 @@ fn dead_node_serves_again_after_partition() {
     }
 }
 
+/// First all followers can connect again at once. Then one of them cannot.
+#[test]
+fn closed_connections_depose_no_living_leader() {
+    let elections = |faults| {
+        let plan = Plan {
+            shards: 1,
+            pause_ms: 300,
+            faults,
+            faults_end_ms: 10_000,
+            ..Plan::fault_free(1)
+        };
+        run_without_violation(&plan).counts.elections
+    };
+    let faults = vec![
+        (6_000, Fault::ResetLeaderConnections),
+        (6_790, Fault::ResetLeaderConnections),
+        (8_000, Fault::ResetLeaderConnections),
+        (8_000, Fault::PartitionFollower { nth: 0 }),
+        (8_450, Fault::Heal),
+    ];
+    assert_eq!(elections(faults), elections(Vec::new()));
+}
+
 /// At the end no process of the beginning is left.
 #[test]
 fn rolling_crashes_do_not_stop_clients() {

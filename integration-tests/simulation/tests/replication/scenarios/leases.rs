@@ -28,6 +28,41 @@ fn isolated_leader_loses_its_lease() {
     assert!(counts.refused > 0 && counts.read > 100, "{counts:?}");
 }
 
+/// The leader seems to have ended, but goes on to answer reads. Its clock is as slow as a lease allows.
+#[test]
+fn lease_ends_before_a_fast_election() {
+    let hang_up = |at_ms| {
+        [
+            (
+                at_ms - 300,
+                Fault::DriftFollowers {
+                    rate: ClockRate::BOUND,
+                },
+            ),
+            (at_ms, Fault::ResetLeaderConnections),
+            (at_ms, Fault::IsolateLeader),
+            (at_ms + 500, Fault::Heal),
+        ]
+    };
+    let plan = Plan {
+        read_lease: true,
+        shards: 1,
+        clients: 30,
+        pause_ms: 150,
+        writes_in_ten: 2,
+        keys: 1,
+        faults: [3_000, 4_530, 6_060, 7_590]
+            .into_iter()
+            .flat_map(hang_up)
+            .collect(),
+        faults_end_ms: 8_200,
+        ..Plan::fault_free(1)
+    };
+    let counts = run_without_violation(&plan).counts;
+    // No ordinary election begins within half a second.
+    assert!(counts.elections >= 6 && counts.read > 100, "{counts:?}");
+}
+
 /// The old leader does not hear of its successor, which is elected long before the lease would end.
 #[test]
 fn leadership_transfer_ends_the_lease() {

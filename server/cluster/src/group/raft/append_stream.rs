@@ -23,7 +23,7 @@ use openraft::{
     base::BoxStream,
     entry::RaftEntry,
     errors::{NetworkError, RPCError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
+    raft::{self, AppendEntriesRequest},
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -46,7 +46,7 @@ const URGENT_EMPTY_APPEND_DELAY: Duration = Duration::from_millis(2);
 const TRAILING_DELAY: Duration = Duration::from_millis(10);
 
 type AppendRequest<S> = AppendEntriesRequest<TypeConfig<S>>;
-type AppendResult<S> = Result<StreamAppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
+type AppendResult<S> = Result<raft::AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
 
 /// Sends each of `requests` once the previous one is answered, until one fails or they end.
 pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
@@ -77,15 +77,11 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
                     Err(NetworkError::from_string("the replica lags too far behind the log").into())
                 }
             };
-            let response = match response {
-                Ok(response) => response,
+            let result = match response {
+                Ok(result) => result,
                 Err(error) => return Some((Err(error), (None, None, false))),
             };
-            let took_all = match &response {
-                AppendEntriesResponse::PartialSuccess(upto) => *upto == last,
-                response => response.is_success(),
-            };
-            let result = response.into_stream_result(before, last);
+            let took_all = result.is_ok();
             let pin = took_all.then(|| log.pin(last.next_index())).flatten();
             // openraft has given up a stream whose next entries are purged, and would feed it empty requests.
             let goes_on = took_all && !log.is_purged(last.next_index());
@@ -135,7 +131,7 @@ mod tests {
             lease::Lease,
             log::Log,
             replica_client::LocalReplica,
-            rpc::AppendResponseOf,
+            rpc::AppendResponse,
             state_machine_store::StateMachineStore,
             types::{EntryOf, LogId, Proposal, VoteOf, log_id},
         },
@@ -153,7 +149,7 @@ mod tests {
 
     impl Transport for Follower {
         async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
-            Ok(encode(&AppendResponseOf::<Shard>::Success))
+            Ok(encode(&AppendResponse::Success))
         }
     }
 
@@ -169,7 +165,8 @@ mod tests {
                 state_machine: StateMachineStore::new(Shard::new(1)),
                 snapshot_permits: SnapshotPermits::default(),
                 snapshot_chunk_bytes: 1,
-                lease: Arc::new(Lease::new(&Settings::default(), false)),
+                lease: Arc::new(Lease::new(&Settings::default())),
+                leader_contact: Arc::default(),
                 follower_replacement: Arc::default(),
             }),
             id: follower,
@@ -364,7 +361,7 @@ mod tests {
             if exchange.commit == Commit::BeforeResponse {
                 self.commit(end).await;
             }
-            Ok(encode(&AppendResponseOf::<Shard>::Success))
+            Ok(encode(&AppendResponse::Success))
         }
     }
 

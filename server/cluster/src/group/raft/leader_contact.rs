@@ -1,28 +1,107 @@
-//! The time of the last contact with the leader.
+//! The time of a replica's last contact with its leader, and the age of its state.
 //!
 //! openraft keeps naming a dead leader until there is a new one: with pre-vote, a replica without a
 //! majority does not even become a candidate.
 
 use std::{
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-/// The time of the last contact, if there was any.
+/// The number of entries that a leader had committed at some time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CommitReport {
+    pub(super) at: Instant,
+    pub(super) entries: u64,
+}
+
+/// What a replica has last heard from a leader. A leader hears from its majority instead.
 #[derive(Default)]
-pub(super) struct LeaderContact(Mutex<Option<Instant>>);
+pub(super) struct LeaderContact(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    last_contact: Option<Instant>,
+    /// The time of the latest report whose entries the replica has applied.
+    current_at: Option<Instant>,
+    /// The first and the last report whose entries the replica has yet to apply. Under constant writes it may never
+    /// reach the last one.
+    unapplied: [Option<CommitReport>; 2],
+    lacks_majority: bool,
+}
+
+impl State {
+    fn advance(&mut self, applied_entries: u64) {
+        for report in &mut self.unapplied {
+            let applied = report.take_if(|report| report.entries <= applied_entries);
+            self.current_at = self.current_at.max(applied.map(|report| report.at));
+        }
+    }
+}
 
 impl LeaderContact {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Records a contact now.
     pub(super) fn record(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        self.state().last_contact = Some(Instant::now());
     }
 
     /// Whether the last contact is less than `time` ago.
     pub(super) fn within(&self, time: Duration) -> bool {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        last.is_some_and(|last| last.elapsed() < time)
+        self.state()
+            .last_contact
+            .is_some_and(|last| last.elapsed() < time)
+    }
+
+    /// Records a report that has arrived while the replica had applied `applied_entries`.
+    pub(super) fn record_commit(&self, report: CommitReport, applied_entries: u64) {
+        let mut state = self.state();
+        state.advance(applied_entries);
+        let [first, last] = state.unapplied;
+        state.unapplied = [first.or(last), Some(report)];
+    }
+
+    /// The time since a state with `applied_entries` was last known to hold all committed entries.
+    pub(super) fn age(&self, applied_entries: u64) -> Option<Duration> {
+        let mut state = self.state();
+        state.advance(applied_entries);
+        state.current_at.map(|at| at.elapsed())
+    }
+
+    /// Whether the replica leads, and no majority has acknowledged that for a while.
+    pub(super) fn lacks_majority(&self) -> bool {
+        self.state().lacks_majority
+    }
+
+    pub(super) fn set_lacks_majority(&self, lacks_majority: bool) {
+        self.state().lacks_majority = lacks_majority;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_applied_reports_lower_the_age() {
+        let (contact, second) = (LeaderContact::default(), Duration::from_secs(1));
+        for entries in [10, 20, 30] {
+            contact.record_commit(
+                CommitReport {
+                    at: Instant::now(),
+                    entries,
+                },
+                0,
+            );
+            tokio::time::advance(second).await;
+        }
+        assert_eq!(contact.age(9), None);
+        assert_eq!(contact.age(10), Some(3 * second));
+        assert_eq!(contact.age(30), Some(second));
     }
 }

@@ -40,9 +40,10 @@ use crate::{
 use super::{
     disk::{
         log_writer::{Durability, LogWriter},
-        record::{Applied, Record, ReplicaHeader, store_entry},
+        record::{Applied, Record, ReplicaHeader},
         store::GroupStore,
     },
+    entry_format::store_entry,
     types::{EntryOf, LogId, SnapshotMeta, TypeConfig, VoteOf, position},
     urgency::Urgency,
 };

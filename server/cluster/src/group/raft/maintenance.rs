@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
+use trandb_database::task;
 
 use crate::group::{Role, StateMachine};
 
@@ -10,9 +11,6 @@ use super::Inner;
 
 /// Pause between two compactions.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
-
-/// Delay before a failed membership change is tried again.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl<S: StateMachine> Inner<S> {
     /// The bytes by which the state lets the log exceed its usual limits.
@@ -59,31 +57,30 @@ pub(super) async fn compact_log_when_due<S: StateMachine>(inner: Arc<Inner<S>>) 
     }
 }
 
-/// Completes a joint configuration that an earlier leader left behind.
-pub(super) async fn complete_joint_changes<S: StateMachine>(inner: Arc<Inner<S>>) {
-    let mut metrics = inner.raft.server_metrics();
-    loop {
-        let status = inner.status();
-        if status.role == Role::Stopped {
-            return;
-        }
-        let is_incomplete = status.role == Role::Leader && status.membership.is_joint();
-        if is_incomplete {
-            // The lock excludes a change that this leader is making itself.
-            let _guard = inner.membership_lock.lock().await;
-            let status = inner.status();
-            if status.role == Role::Leader && status.membership.is_joint() {
-                let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
-                let finished = inner.change_membership(&status, no_change, false).await;
-                if let Err(error) = finished {
-                    tracing::debug!(group = %inner.group, %error, "membership change not completed yet");
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            }
-            continue;
-        }
-        if metrics.changed().await.is_err() {
-            return;
-        }
+/// Starts to complete a joint configuration that an earlier leader left behind. The leader calls this at each heartbeat.
+pub(super) fn complete_joint_change<S: StateMachine>(inner: &Arc<Inner<S>>) {
+    let voter_sets = inner
+        .raft
+        .metrics()
+        .borrow_watched()
+        .membership_config
+        .get_joint_config()
+        .len();
+    if voter_sets < 2 {
+        return;
     }
+    let inner = Arc::clone(inner);
+    task::spawn(async move {
+        // The lock excludes a change that this leader is making itself.
+        let Ok(_guard) = inner.membership_lock.try_lock() else {
+            return;
+        };
+        let status = inner.status();
+        if status.role == Role::Leader && status.membership.is_joint() {
+            let no_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+            if let Err(error) = inner.change_membership(&status, no_change, false).await {
+                tracing::debug!(group = %inner.group, %error, "membership change not completed yet");
+            }
+        }
+    });
 }

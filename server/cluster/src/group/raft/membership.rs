@@ -173,7 +173,7 @@ impl<S: StateMachine> Inner<S> {
     /// election at once.
     ///
     /// openraft stops writes and heartbeats from the request to transfer leadership until another
-    /// replica leads, and never cancels the request.
+    /// replica leads. If none takes over in time, the old leader needs a new election.
     pub(super) fn transfer_target_on(&self, node: NodeId) -> Option<ReplicaId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -229,7 +229,8 @@ fn change_error<S: StateMachine>(
         }
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => ChangeError::Outdated,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-            ChangeMembershipError::InProgress(_) => ChangeError::InProgress,
+            ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_) => ChangeError::InProgress,
             error => ChangeError::Refused(error.to_string()),
         },
         RaftError::Fatal(_) => ChangeError::Unknown("the replica has stopped"),

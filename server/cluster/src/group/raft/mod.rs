@@ -39,6 +39,7 @@ use super::{
 };
 
 use self::{
+    failover::Failover,
     leader_contact::LeaderContact,
     lease::Lease,
     log::Log,
@@ -54,6 +55,8 @@ use self::{
 
 mod append_stream;
 mod disk;
+mod entry_format;
+mod failover;
 mod fingerprints;
 mod leader_contact;
 mod leadership;
@@ -77,6 +80,7 @@ mod snapshot_permits;
 mod snapshot_receiver;
 mod snapshot_sender;
 mod snapshot_writer;
+mod stale_state;
 mod state_machine_store;
 mod status;
 mod types;
@@ -132,7 +136,8 @@ struct Inner<S: StateMachine> {
     /// Notified when a snapshot starts to arrive.
     snapshot_started: Notify,
     snapshot_permits: SnapshotPermits,
-    leader_contact: LeaderContact,
+    leader_contact: Arc<LeaderContact>,
+    failover: Failover,
     lease: Arc<Lease>,
     /// Held while this replica changes the membership.
     membership_lock: Mutex<()>,
@@ -246,7 +251,10 @@ impl<S: StateMachine> RaftGroup<S> {
         if let Some(store) = store {
             log.attach(store);
         }
-        let lease = Arc::new(Lease::new(settings, log.last_vote().is_some()));
+        let lease = Arc::new(Lease::new(settings));
+        let leader_contact = Arc::default();
+        let peers = Arc::clone(&transport);
+        let failover = Failover::new(settings, move |leader| peers.has_hung_up(leader));
         let follower_replacement = Arc::default();
         let network = ReplicaClientFactory(Arc::new(LocalReplica {
             transport,
@@ -257,6 +265,7 @@ impl<S: StateMachine> RaftGroup<S> {
             state_machine: machine.clone(),
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
+            leader_contact: Arc::clone(&leader_contact),
             lease: Arc::clone(&lease),
             follower_replacement: Arc::clone(&follower_replacement),
         }));
@@ -282,7 +291,8 @@ impl<S: StateMachine> RaftGroup<S> {
             follower_replacement,
             snapshot_started: Notify::new(),
             snapshot_permits: permits,
-            leader_contact: LeaderContact::default(),
+            leader_contact,
+            failover,
             lease,
             membership_lock: Mutex::new(()),
             install_lock: Arc::default(),
@@ -294,7 +304,6 @@ impl<S: StateMachine> RaftGroup<S> {
         task::spawn(snapshot_receiver::drop_stalled_snapshots(Arc::clone(
             &inner,
         )));
-        task::spawn(maintenance::complete_joint_changes(Arc::clone(&inner)));
         Ok(Self {
             inner,
             read_barriers,

@@ -9,20 +9,21 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 
 use super::{
     append_stream,
     replica_client::{LocalReplica, ReplicaClient},
-    rpc::{AppendResponseOf, RaftRequest, VoteResponseOf},
+    rpc::{self, RaftRequest, TransferError, TransferRequest},
     state_machine_store::{ReceivedState, Snapshot},
     types::{TypeConfig, VoteOf},
 };
 use crate::{
     group::{ReplicaId, StateMachine},
+    limits::VOTE_TIMEOUT,
     transport::{Address, Transport},
 };
 
@@ -33,7 +34,7 @@ pub(super) struct ReplicaClientFactory<S: StateMachine, T>(pub(super) Arc<LocalR
 type AppendStreamFuture<'s, S> = BoxFuture<
     's,
     Result<
-        BoxStream<'s, Result<StreamAppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>>,
+        BoxStream<'s, Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>>,
         RPCError<TypeConfig<S>>,
     >,
 >;
@@ -64,7 +65,7 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
         &mut self,
         request: AppendEntriesRequest<TypeConfig<S>>,
         _: RPCOption,
-    ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
+    ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
         self.append(request).await
     }
 
@@ -79,19 +80,23 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig<S>>,
-        option: RPCOption,
-    ) -> Result<VoteResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.call(&RaftRequest::Vote(request), option.soft_ttl())
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        let request = RaftRequest::Vote(rpc::VoteRequest::new(&request));
+        self.call(&request, VOTE_TIMEOUT)
             .await
+            .map(rpc::VoteResponse::load)
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig<S>>,
-        option: RPCOption,
-    ) -> Result<VoteResponseOf<S>, RPCError<TypeConfig<S>>> {
-        self.call(&RaftRequest::PreVote(request), option.soft_ttl())
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        let request = RaftRequest::PreVote(rpc::VoteRequest::new(&request));
+        self.call(&request, VOTE_TIMEOUT)
             .await
+            .map(rpc::VoteResponse::load)
     }
 
     async fn transfer_leader(
@@ -102,8 +107,9 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
         self.local
             .lease
             .give_up(request.from_leader().leader_id.term);
-        self.call(&RaftRequest::TransferLeader(request), option.soft_ttl())
-            .await
+        let request = RaftRequest::TransferLeader(TransferRequest::new(&request));
+        let response: Result<(), TransferError> = self.call(&request, option.soft_ttl()).await?;
+        Ok(response.map_err(TransferError::load))
     }
 
     async fn full_snapshot(

@@ -55,7 +55,7 @@ impl<S: StateMachine> BatchWriter<S> for Raft<S> {
         &self,
         proposals: Vec<Proposal<S::Command>>,
     ) -> impl Future<Output = Result<Results<S>, Fatal<TypeConfig<S>>>> + Send {
-        self.client_write_many(proposals)
+        self.client_write_many(proposals, openraft::raft::WriteOption::default())
     }
 }
 

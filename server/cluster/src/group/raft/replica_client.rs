@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use openraft::{
     errors::{NetworkError, RPCError, Unreachable},
-    raft::AppendEntriesRequest,
+    raft::{AppendEntriesRequest, AppendResult},
 };
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -19,10 +19,11 @@ use crate::{
 };
 
 use super::{
+    leader_contact::LeaderContact,
     lease::Lease,
     log::Log,
     replacement::FollowerRequest,
-    rpc::{AppendResponseOf, RaftRequest},
+    rpc::{AppendRequest, AppendResponse, RaftRequest},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
     state_machine_store::StateMachineStore,
     types::TypeConfig,
@@ -39,6 +40,7 @@ pub(super) struct LocalReplica<S: StateMachine, T> {
     pub(super) snapshot_permits: SnapshotPermits,
     /// The size of a snapshot's chunk.
     pub(super) snapshot_chunk_bytes: usize,
+    pub(super) leader_contact: Arc<LeaderContact>,
     pub(super) lease: Arc<Lease>,
     pub(super) follower_replacement: Arc<FollowerRequest>,
 }
@@ -81,17 +83,32 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
     ) -> Result<A, RPCError<TypeConfig<S>>> {
         let response = self.call_raw(self.encode_request(message), timeout).await;
         let response = response.map_err(rpc_error)?;
-        decode(&response).ok_or_else(|| NetworkError::from_string("malformed response").into())
+        decode(&response).ok_or_else(malformed_response)
     }
 
     pub(super) async fn append(
         &self,
-        request: AppendEntriesRequest<TypeConfig<S>>,
-    ) -> Result<AppendResponseOf<S>, RPCError<TypeConfig<S>>> {
+        mut request: AppendEntriesRequest<TypeConfig<S>>,
+    ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        if self.local.leader_contact.lacks_majority() {
+            // A later leader may have committed more, so the follower must not conclude that it is current.
+            request.leader_commit = None;
+        }
         self.local.log.announce(request.leader_commit);
-        self.call(&RaftRequest::Append(request), APPEND_TIMEOUT)
-            .await
+        let previous = request.prev_log_id;
+        let last = request
+            .entries
+            .last()
+            .map(|entry| entry.log_id)
+            .or(previous);
+        let request = RaftRequest::Append(AppendRequest::new(&request));
+        let response: AppendResponse = self.call(&request, APPEND_TIMEOUT).await?;
+        response.load(previous, last).ok_or_else(malformed_response)
     }
+}
+
+fn malformed_response<S: StateMachine>() -> RPCError<TypeConfig<S>> {
+    NetworkError::from_string("malformed response").into()
 }
 
 /// Maps errors to openraft's. A refusal will repeat itself, so it is retried with growing delays,

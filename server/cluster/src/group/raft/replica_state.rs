@@ -10,10 +10,8 @@ use crate::{
 };
 
 use super::{
-    disk::{
-        record::{Record, store_entry},
-        store::GroupStore,
-    },
+    disk::{record::Record, store::GroupStore},
+    entry_format::store_entry,
     log::Log,
     settings::Settings,
     state_machine_store::StateMachineStore,

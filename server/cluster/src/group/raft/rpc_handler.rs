@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::EntryPayload;
+use openraft::{
+    EntryPayload,
+    raft::{AppendEntriesRequest, AppendError},
+};
+use tokio::time::Instant;
 
 use crate::{
     codec::{decode_prefix, encode},
@@ -14,8 +18,10 @@ use crate::{
 
 use super::{
     Inner,
-    rpc::{RaftRequest, shutting_down},
+    failover::Ballot,
+    rpc::{AppendResponse, RaftRequest, TransferError, VoteRequest, VoteResponse, shutting_down},
     snapshot_receiver::receive_chunk,
+    types::TypeConfig,
 };
 
 /// Handles the request at the beginning of `body` and returns the encoded response.
@@ -24,43 +30,28 @@ pub(super) async fn handle_rpc<S: StateMachine>(
     body: Bytes,
 ) -> Result<Bytes, Refusal> {
     let (request, chunk) = decode_prefix::<RaftRequest<S>>(&body).ok_or(Refusal::Malformed)?;
-    let raft = &inner.raft;
     let response = match request {
         RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::TransferLeader(_)
-            if inner.log.abstains() || !inner.lease.may_vote() =>
+            if inner.log.abstains() =>
         {
             return Err(Refusal::Busy);
         }
         RaftRequest::Append(request) => {
-            let has_commands = || {
-                request
-                    .entries
-                    .iter()
-                    .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
-            };
-            let _space = match inner.log.store() {
-                Some(store) if has_commands() => {
-                    let space = store.reserve(body.len(), FOLLOWER_RESERVE_DIVISOR).await;
-                    Some(space.map_err(|_| Refusal::DiskFull)?)
-                }
-                _ => None,
-            };
-            let response = raft.append_entries(request).await.map_err(shutting_down)?;
-            if response.is_success() || response.is_conflict() {
-                inner.leader_contact.record();
-            }
-            encode(&response)
+            let request = request.load().map_err(|_| Refusal::Malformed)?;
+            encode(&append(inner, request, body.len()).await?)
         }
-        RaftRequest::Vote(request) => encode(&raft.vote(request).await.map_err(shutting_down)?),
+        RaftRequest::Vote(request) => encode(&Box::pin(vote(inner, Ballot::Vote, request)).await?),
         RaftRequest::PreVote(request) => {
-            encode(&raft.pre_vote(request).await.map_err(shutting_down)?)
+            encode(&Box::pin(vote(inner, Ballot::PreVote, request)).await?)
         }
-        RaftRequest::TransferLeader(request) => encode(
-            &raft
-                .handle_transfer_leader(request)
-                .await
-                .map_err(shutting_down)?,
-        ),
+        RaftRequest::TransferLeader(request) => {
+            let response = inner.raft.handle_transfer_leader(request.load()).await;
+            encode(
+                &response
+                    .map_err(shutting_down)?
+                    .map_err(|error| TransferError::new(&error)),
+            )
+        }
         RaftRequest::CanReceiveSnapshot => {
             // A new snapshot of this group would replace the current one and reuse its permit.
             let is_receiving = inner.incoming_snapshot.lock().await.is_some();
@@ -68,17 +59,65 @@ pub(super) async fn handle_rpc<S: StateMachine>(
         }
         // Boxed because it is rare: its future would enlarge that of every request.
         RaftRequest::SnapshotChunk(header) => {
+            // The leader counts an installed snapshot as an acknowledgement of the time at which it began.
+            if header.number == 0 {
+                inner.failover.hear(header.vote).await;
+            }
             encode(&Box::pin(receive_chunk(inner, header, chunk)).await?)
         }
     };
     Ok(response)
 }
 
+/// Appends the entries of a request of `bytes`.
+async fn append<S: StateMachine>(
+    inner: &Inner<S>,
+    request: AppendEntriesRequest<TypeConfig<S>>,
+    bytes: usize,
+) -> Result<AppendResponse, Refusal> {
+    let arrived_at = Instant::now();
+    let has_commands = || {
+        request
+            .entries
+            .iter()
+            .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
+    };
+    let _space = match inner.log.store() {
+        Some(store) if has_commands() => {
+            let space = store.reserve(bytes, FOLLOWER_RESERVE_DIVISOR).await;
+            Some(space.map_err(|_| Refusal::DiskFull)?)
+        }
+        _ => None,
+    };
+    let (leader, committed) = (request.vote, request.leader_commit);
+    inner.failover.hear(leader).await;
+    let result = inner
+        .raft
+        .append_entries(request)
+        .await
+        .map_err(shutting_down)?;
+    if !matches!(result, Err(AppendError::HigherVote(_))) {
+        inner.leader_contact.record();
+        inner.record_commit(leader, committed, arrived_at);
+    }
+    Ok(AppendResponse::new(&result))
+}
+
+async fn vote<S: StateMachine>(
+    inner: &Inner<S>,
+    ballot: Ballot,
+    request: VoteRequest,
+) -> Result<VoteResponse, Refusal> {
+    let response = inner
+        .vote(ballot, request.load(inner.log.last_vote()))
+        .await?;
+    Ok(VoteResponse::new(&response))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use openraft::raft::VoteRequest;
     use tokio::time::sleep;
     use trandb_engine::Shard;
 
@@ -87,7 +126,6 @@ mod tests {
         group::{
             Group as _, LogPosition, RaftGroup, ReplicaId, ReplicaState, Settings, SnapshotPermits,
             raft::{
-                rpc::VoteResponseOf,
                 snapshot_receiver::tests::{GROUP, UnreachableTransport, replica},
                 types::VoteOf,
             },
@@ -113,15 +151,15 @@ mod tests {
         );
         let replica = replica.await.expect("valid settings");
         let is_granted = async || {
-            let vote =
-                RaftRequest::<Shard>::Vote(VoteRequest::new(VoteOf::new(2, candidate), None));
+            let vote = openraft::raft::VoteRequest::new(VoteOf::new(2, candidate), None);
+            let vote = RaftRequest::<Shard>::Vote(VoteRequest::new::<Shard>(&vote));
             let response = handle_rpc(&replica.inner, encode(&vote)).await.ok();
-            let response = response.and_then(|response| decode::<VoteResponseOf<Shard>>(&response));
-            response.is_some_and(|response| response.vote_granted)
+            let response = response.and_then(|response| decode::<VoteResponse>(&response));
+            response.is_some_and(|response| response.is_granted)
         };
         sleep(Duration::from_millis(249)).await;
         assert!(!is_granted().await);
-        sleep(Duration::from_millis(1)).await;
+        sleep(settings.election_max).await;
         assert!(is_granted().await);
     }
 

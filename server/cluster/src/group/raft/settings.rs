@@ -79,7 +79,7 @@ impl Settings {
             // elect a new one. This is the shortest interval that openraft allows.
             quorum_loss_probe_interval: Some(2 * millis(self.election_max)),
             // An unreachable replica is retried often enough to be found soon after it returns.
-            backoff: "50ms 100ms ..500ms".to_owned(),
+            backoff: Some("50ms 100ms ..500ms".to_owned()),
             ..Config::default()
         }
     }

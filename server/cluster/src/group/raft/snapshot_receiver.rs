@@ -21,7 +21,7 @@ use trandb_database::task::run_blocking;
 use super::{
     Inner,
     disk::store::SnapshotFile,
-    rpc::{ChunkHeader, ChunkResponse, shutting_down},
+    rpc::{ChunkHeader, ChunkResponse, Vote, shutting_down},
     snapshot_permits::SnapshotPermit,
     state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
     types::{SnapshotMeta, TypeConfig, VoteOf, position},
@@ -121,7 +121,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     header: ChunkHeader,
     chunk: Bytes,
-) -> Result<ChunkResponse<S>, Refusal> {
+) -> Result<ChunkResponse, Refusal> {
     // openraft assumes that a snapshot never ends in a later term than its sender's. The sender's
     // state may have advanced while it waited for its permit.
     let last = header.meta.last_log_id.as_ref().map(position);
@@ -180,7 +180,7 @@ pub(super) async fn receive_chunk<S: StateMachine>(
     let response = install_snapshot(inner, header.vote, snapshot).await?;
     *inner.receive_failure.last() = None;
     inner.own_replacement.reset();
-    Ok(ChunkResponse::Finished(response))
+    Ok(ChunkResponse::Finished(Vote(response.vote)))
 }
 
 fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
@@ -248,7 +248,7 @@ pub(super) mod tests {
         group::{
             Group as _, LogPosition, RaftGroup, ReplicaId, Settings, SnapshotPermits,
             raft::{
-                rpc::RaftRequest,
+                rpc::{AppendRequest, RaftRequest},
                 types::{EntryOf, log_id},
             },
         },
@@ -333,7 +333,7 @@ pub(super) mod tests {
             },
             number: number as u64,
         });
-        match decode::<ChunkResponse<Shard>>(&send_request(to, message, chunk).await) {
+        match decode::<ChunkResponse>(&send_request(to, message, chunk).await) {
             Some(ChunkResponse::Continue) => "more",
             Some(ChunkResponse::Finished(_)) => "done",
             Some(ChunkResponse::Rejected | ChunkResponse::LacksMemory) => "refused",
@@ -371,7 +371,12 @@ pub(super) mod tests {
             entries: (0..=10).map(entry).collect(),
             leader_commit: None,
         };
-        send_request(&replica, RaftRequest::Append(append), b"").await;
+        send_request(
+            &replica,
+            RaftRequest::Append(AppendRequest::new::<Shard>(&append)),
+            b"",
+        )
+        .await;
         let (_, chunks) = shard();
         let (last, first) = chunks.split_last().expect("some chunks");
         for (number, chunk) in first.iter().enumerate() {

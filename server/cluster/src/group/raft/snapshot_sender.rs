@@ -33,7 +33,7 @@ use trandb_database::task::{self, run_blocking};
 
 use super::{
     replica_client::{ReplicaClient, rpc_error},
-    rpc::{ChunkHeader, ChunkResponse, RaftRequest},
+    rpc::{ChunkHeader, ChunkResponse, RaftRequest, Vote},
     snapshot_permits::SnapshotPermit,
     state_machine_store::StateMachineStore,
     types::{LogId, TypeConfig, VoteOf},
@@ -124,8 +124,10 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             let body = [&self.encode_request(&request)[..], &chunk].concat();
             let response = self.call_raw(body.into(), SNAPSHOT_CHUNK_TIMEOUT).await;
             match decode(&response.map_err(rpc_error)?) {
-                Some(ChunkResponse::<S>::Continue) => {}
-                Some(ChunkResponse::Finished(installed)) => return Ok(installed),
+                Some(ChunkResponse::Continue) => {}
+                Some(ChunkResponse::Finished(Vote(vote))) => {
+                    return Ok(SnapshotResponse::new(vote));
+                }
                 Some(ChunkResponse::LacksMemory) => {
                     self.local.follower_replacement.record(self.id);
                     return Err(Unreachable::from_string("the replica lacks the memory").into());
@@ -274,11 +276,11 @@ mod tests {
                 std::future::pending::<()>().await;
             }
             let is_last = number + 1 == CHUNKS as u64;
-            let done = || ChunkResponse::Finished(SnapshotResponse::new(vote()));
+            let done = || ChunkResponse::Finished(Vote(vote()));
             let response = if is_last {
                 done()
             } else {
-                ChunkResponse::<CountingStateMachine>::Continue
+                ChunkResponse::Continue
             };
             Ok(encode(&response))
         }
@@ -308,7 +310,8 @@ mod tests {
             state_machine: StateMachineStore::new(CountingStateMachine(Arc::clone(&snapshots))),
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: 1,
-            lease: Arc::new(Lease::new(&Settings::default(), false)),
+            lease: Arc::new(Lease::new(&Settings::default())),
+            leader_contact: Arc::default(),
             follower_replacement: Arc::default(),
         };
         let address = Address {

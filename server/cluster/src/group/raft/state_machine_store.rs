@@ -17,7 +17,7 @@ use std::{
 
 use futures_util::{Stream, StreamExt as _};
 use openraft::{
-    EntryPayload, Membership, OptionalSend, RaftSnapshotBuilder,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
     entry::RaftEntry as _,
     storage::{EntryResponder, RaftStateMachine},
 };
@@ -26,7 +26,7 @@ use trandb_database::task::run_blocking;
 use super::{
     disk::store::SnapshotFile,
     fingerprints::FingerprintHistory,
-    types::{EntryOf, LeaderTerm, LogId, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
     group::{ReplicaId, StateMachine},
@@ -34,8 +34,7 @@ use crate::{
 };
 
 /// A snapshot with its state, or with its metadata alone.
-pub(super) type Snapshot<S> =
-    openraft::Snapshot<LeaderTerm, ReplicaId, String, Option<ReceivedState<S>>>;
+pub(super) type Snapshot<S> = openraft::Snapshot<LeaderTerm, Membership, Option<ReceivedState<S>>>;
 
 /// A state that the leader has sent. Its parts are boxed, since each of openraft's commands has room for it.
 pub(super) struct ReceivedState<S> {

@@ -27,7 +27,9 @@ impl<S: StateMachine> RaftTypeConfig for TypeConfig<S> {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, ReplicaId>;
     type Vote = Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Self::D, ReplicaId, String>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<ReplicaId, String>;
+    type Payload = EntryPayload<Self::D, Membership>;
     type Entry = Entry<LeaderTerm, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -47,8 +49,9 @@ pub(super) type LeaderTerm = <leader_id_std::LeaderId<u64, ReplicaId> as RaftLea
 pub(super) type EntryOf<S> = <TypeConfig<S> as RaftTypeConfig>::Entry;
 pub(super) type LogId = openraft::LogId<LeaderTerm>;
 pub(super) type VoteOf = Vote<leader_id_std::LeaderId<u64, ReplicaId>>;
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderTerm, ReplicaId, String>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, ReplicaId, String>;
+pub(super) type Membership = openraft::Membership<ReplicaId, String>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderTerm, Membership>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderTerm, Membership>;
 
 pub(super) fn position(id: &LogId) -> LogPosition {
     LogPosition {

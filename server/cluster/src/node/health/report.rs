@@ -19,6 +19,7 @@ impl NodeStatus {
         overview.replicas = Some(self.replicas.get());
         overview.target_shards = Some(self.target_shards.get());
         overview.partitions = self.partitioning.patterns().to_vec();
+        overview.leader_zone.clone_from(&self.leader_zone);
         overview.shard_bytes.clone_from(&self.shard_bytes);
         let departing = self.departing.iter();
         overview.removed = departing.map(|node| member_status(self, node)).collect();

@@ -41,6 +41,8 @@ pub struct NodeStatus {
     pub replicas: NonZeroU8,
     /// The number of shards that splits are to reach.
     pub target_shards: NonZeroU16,
+    /// The zone whose members should lead.
+    pub leader_zone: Option<String>,
     /// The patterns of the partitions.
     pub partitioning: Partitioning,
     /// The memory of each shard at its leader, in bytes.
@@ -159,6 +161,7 @@ impl StatusReporter {
             protocol: map.protocol(),
             replicas: map.replicas(),
             target_shards: map.target_shard_count(),
+            leader_zone: map.leader_zone().map(str::to_owned),
             partitioning: map.partitioning().clone(),
             shard_bytes: groups
                 .iter()

@@ -15,7 +15,7 @@ use tokio::{
 use trandb_common::Partitioning;
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
+    protocol::{LEADER_ZONES, OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
 };
 use trandb_engine::ShardId;
 
@@ -92,6 +92,22 @@ impl Admin {
         }
         let command = AdminCommand::SetReplicas(replicas);
         self.run_at_leader(&command, deadline).await
+    }
+
+    /// Sets the zone whose members should lead.
+    pub(crate) async fn set_leader_zone(
+        &self,
+        zone: String,
+        deadline: Instant,
+    ) -> Result<(), AdminError> {
+        if self.groups.map(ClusterMap::protocol) < LEADER_ZONES {
+            return zone
+                .is_empty()
+                .then_some(())
+                .ok_or(AdminError::NeedsUpgrade(LEADER_ZONES));
+        }
+        self.run_at_leader(&AdminCommand::SetLeaderZone(zone), deadline)
+            .await
     }
 
     /// Sets the number of shards that splits are to reach.
@@ -272,6 +288,7 @@ impl Admin {
             AdminCommand::SetReplicas(replicas) => {
                 change_map(groups, MapCommand::SetReplicas(*replicas)).await
             }
+            AdminCommand::SetLeaderZone(zone) => set_leader_zone(groups, zone).await,
             AdminCommand::Reshard(count) => {
                 self.set_shard_target(*count, &Partitioning::NONE).await
             }
@@ -311,6 +328,21 @@ impl Admin {
 
 fn member_named(map: &ClusterMap, name: &str) -> Option<NodeId> {
     map.members().get(name).map(|member| member.node)
+}
+
+async fn set_leader_zone(groups: &Groups, zone: &str) -> AdminReply {
+    let has_zone = |map: &ClusterMap| {
+        map.members()
+            .values()
+            .any(|member| member.info.zone == zone)
+    };
+    match newest_map(groups).await {
+        Ok(map) if zone.is_empty() || has_zone(&map) => {
+            change_map(groups, MapCommand::SetLeaderZone(zone.to_owned())).await
+        }
+        Ok(_) => AdminReply::Failed(AdminError::UnknownZone),
+        Err(not_leader) => not_leader,
+    }
 }
 
 /// Returns the map with all its changes, if this node leads the members group.

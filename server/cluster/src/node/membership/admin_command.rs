@@ -36,6 +36,8 @@ pub(crate) enum AdminCommand {
     ReshardPartitioned(NonZeroU16, Partitioning),
     /// Like [`RecordShards`](Self::RecordShards), for splits by these patterns.
     RecordPartitionedShards(NonZeroU16, Partitioning),
+    /// Sets the zone whose members should lead. An empty one ends the preference.
+    SetLeaderZone(String),
 }
 
 /// The response to an [`AdminCommand`].

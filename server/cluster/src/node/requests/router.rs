@@ -8,7 +8,10 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::Key;
-use trandb_database::protocol::{self, ProtocolVersion};
+use trandb_database::{
+    cluster_admin::ReplicaAge,
+    protocol::{self, ProtocolVersion},
+};
 use trandb_engine::{
     Command, Layout, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
 };
@@ -66,6 +69,28 @@ impl Router {
     ) -> Option<R> {
         let group = self.groups.replica(shard)?;
         group.read_if_whole(|replica| inspect(replica.shard(), replica.writes()))
+    }
+
+    /// Shows this node's replica of `shard` to `read`, for a stale read. Returns the result with the replica's age, or
+    /// `None` if the node has no replica that may answer.
+    pub fn read_own_replica<R>(
+        &self,
+        shard: ShardId,
+        read: impl FnOnce(&Shard) -> R,
+    ) -> Option<(R, ReplicaAge)> {
+        // A replica that is removed from its group is never told. Only the map shows it.
+        if !self.groups.should_hold(shard) {
+            return None;
+        }
+        let layout = self.layout();
+        let share = layout.has_split().then(|| layout.share(shard)).flatten();
+        let (result, age) = self.groups.replica(shard)?.read_stale(|replica| {
+            let shard = replica.shard();
+            let has_all_splits =
+                !shard.is_unconfirmed() && share.is_none_or(|share| shard.has_reached(share));
+            has_all_splits.then(|| read(shard))
+        })?;
+        Some((result?, age.map_or(ReplicaAge::Unknown, ReplicaAge::Known)))
     }
 
     /// Reads `key` at `shard`. The read is linearizable.

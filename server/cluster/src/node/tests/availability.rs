@@ -8,7 +8,10 @@ use trandb_engine::{ReadReply, ShardId};
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, SHARD, after, key, large_text, put, value, within};
-use crate::{group::Group as _, node::RequestError};
+use crate::{
+    group::Group as _,
+    node::{AdminError, RequestError},
+};
 
 /// Writes 3 MiB, which take most of a second to reach another node. The last key is `last`.
 async fn fill(cluster: &Cluster, at: usize) {
@@ -143,4 +146,54 @@ async fn node_knows_which_shards_have_a_leader() {
     cluster.crash(&[2]);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(shards.map(|shard| database.has_leader(shard)), survives);
+}
+
+/// The clock is paused, so the time is that of the protocol alone.
+#[tokio::test(start_paused = true)]
+async fn ended_leader_is_replaced_once_its_lease_is_over() {
+    for nodes in [3, 5] {
+        let mut cluster = Cluster::new(nodes.into()).with_shards(1, nodes).run().await;
+        sleep(Duration::from_secs(2)).await;
+        cluster.write(1, "k", "old").await;
+        let ended = Instant::now();
+        cluster.crash(&[1]);
+        cluster.write(0, "k", "new").await;
+        let gap = ended.elapsed();
+        assert!((200..400).contains(&gap.as_millis()), "{gap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leaders_gather_in_their_zone_and_return_to_it() {
+    let cluster = Cluster::new(4).with_shards(4, 3).on_disks(Fsync::Always);
+    let mut cluster = cluster
+        .with(|config| config.info.zone = format!("of {}", config.info.name))
+        .run()
+        .await;
+    let leads_all =
+        |cluster: &Cluster| (0..4).all(|shard| cluster.router(3).is_leader_of(ShardId(shard)));
+    let prefer = async |cluster: &Cluster, zone: &str| {
+        cluster
+            .node(0)
+            .set_leader_zone(zone.to_owned(), after(5))
+            .await
+    };
+    assert_eq!(
+        prefer(&cluster, "nowhere").await,
+        Err(AdminError::UnknownZone)
+    );
+    assert_eq!(prefer(&cluster, "of n4").await, Ok(()));
+    within(20, "the zone leads", || leads_all(&cluster)).await;
+    assert_eq!(
+        cluster.status(1).report().leader_zone.as_deref(),
+        Some("of n4")
+    );
+
+    cluster.crash(&[3]);
+    cluster.write(0, "k", "without the zone").await;
+    cluster.join(3).await;
+    within(20, "the zone leads again", || leads_all(&cluster)).await;
+
+    assert_eq!(prefer(&cluster, "").await, Ok(()));
+    within(20, "the leaders spread", || !leads_all(&cluster)).await;
 }

@@ -91,7 +91,7 @@ fn checked_transfer(home: u16, seen: &[(Check, i64)]) -> TransactionOps {
 const ATTEMPT_TTL: Duration = Duration::from_secs(9);
 
 /// Locks `key` for an attempt without a coordinator.
-fn prepare_put(attempt: AttemptId, key: Key, now: LogTime) -> Command {
+pub(super) fn prepare_put(attempt: AttemptId, key: Key, now: LogTime) -> Command {
     Command::Prepare(Box::new(Prepare {
         transaction: TransactionId(attempt.0),
         attempt,

@@ -18,5 +18,6 @@ mod recovery;
 mod resharding;
 mod sessions;
 mod snapshots;
+mod stale_reads;
 mod time;
 mod upgrade;

@@ -1,4 +1,4 @@
-//! The response to a simple request that waits for the disk, or for other nodes.
+//! The response to a simple request that waits for the disk, for other nodes, or for its token's turn.
 
 use std::{
     fmt, io,
@@ -10,7 +10,10 @@ use bytes::{Buf as _, Bytes};
 use futures_util::future::BoxFuture;
 use http::{Response, StatusCode};
 use http_body::Body as _;
-use tokio::{io::AsyncWrite, time::Instant};
+use tokio::{
+    io::AsyncWrite,
+    time::{Instant, sleep_until},
+};
 use trandb_common::{Key, Mutation, Version};
 use trandb_database::{Error, Shards as _, ValueWithTtl};
 use trandb_engine::{Condition, Reply};
@@ -55,6 +58,8 @@ pub(super) struct PendingResponse {
     since: Instant,
     /// Whether the request has `Connection: keep-alive`.
     pub(super) wants_keep_alive: bool,
+    /// The size of the response's body, once it is known.
+    pub(super) body_bytes: u64,
 }
 
 enum State {
@@ -131,7 +136,19 @@ impl PendingResponse {
             labels,
             since: Instant::now(),
             wants_keep_alive: false,
+            body_bytes: 0,
         }
+    }
+
+    /// Lets a request that has not been polled yet begin at `turn`.
+    pub(super) fn delayed_until(mut self, turn: Instant) -> Self {
+        if let State::Waiting(request) = self.state {
+            self.state = State::Waiting(Box::pin(async move {
+                sleep_until(turn).await;
+                request.await
+            }));
+        }
+        self
     }
 
     /// Waits for the result, and writes the response to `stream`. Earlier responses are sent first.
@@ -155,10 +172,12 @@ impl PendingResponse {
                 }
                 Completion::Value((found, ttl)) => {
                     metrics.record_success(self.labels);
+                    self.body_bytes = found.value.len() as u64;
                     write_value(output, &found, ttl, connection);
                 }
                 Completion::Regular(response) => {
                     metrics.record_response(self.labels, &response);
+                    self.body_bytes = response.body().size_hint().lower();
                     write_regular_head(output, &response, connection);
                     self.state = State::Sending {
                         body: response.into_body(),

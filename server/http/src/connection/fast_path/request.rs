@@ -6,7 +6,7 @@ use httparse::{Header, Status};
 use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
 use trandb_database::{Shards as _, Written};
 use trandb_engine::Reply;
-use trandb_security::{Right, TokenCache};
+use trandb_security::{Right, Share, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
 
 use super::{
@@ -285,12 +285,31 @@ impl SimpleRequest<'_> {
         {
             return Handled::No;
         }
-        let handled = if S::Shards::HAS_TRY_OPS {
-            self.try_respond(app, key, connection, output)
+        let (share, responses_end) = (tokens.share(), output.len());
+        let handled = if S::Shards::HAS_TRY_OPS && !share.is_some_and(Share::is_slowed) {
+            let handled = self.try_respond(app, key, connection, output);
+            if let (Some(share), Some(_)) = (share, &handled) {
+                share.charge(1, self.body_bytes() + (output.len() - responses_end) as u64);
+            }
+            handled
         } else {
-            self.begin(app, key).map(Handled::Pending)
+            self.begin(app, key).map(|pending| {
+                Handled::Pending(
+                    match share.and_then(|share| share.take_turn(self.body_bytes())) {
+                        Some(turn) => pending.delayed_until(turn),
+                        None => pending,
+                    },
+                )
+            })
         };
         handled.unwrap_or(Handled::No)
+    }
+
+    fn body_bytes(&self) -> u64 {
+        match self.action {
+            Action::Put(bytes) => bytes.len() as u64,
+            Action::Get | Action::Add(_) => 0,
+        }
     }
 
     /// Carries out the request if it succeeds without waiting for a lock.
@@ -340,7 +359,7 @@ impl SimpleRequest<'_> {
         Some(Handled::Responded)
     }
 
-    /// Begins the request at shards that always wait, unless its body exceeds a limit.
+    /// Begins a request that waits for its shard or for its turn, unless its body exceeds a limit.
     fn begin<S: Service>(&self, app: &S, key: Key) -> Option<PendingResponse> {
         let (write, bytes) = match self.action {
             Action::Get => return Some(PendingResponse::read(app, self.segment, key)),

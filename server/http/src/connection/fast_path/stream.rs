@@ -186,6 +186,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
             keep_alive(self.keep_alive.as_ref(), pending.wants_keep_alive)
         };
         let responded = ready!(pending.poll_respond(cx, &self.app, &mut self.inner, connection));
+        if let Some(share) = self.tokens.share().filter(|_| pending.body_bytes > 0) {
+            share.charge(0, pending.body_bytes);
+        }
         self.pending = None;
         Poll::Ready(responded)
     }
@@ -341,6 +344,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> AsyncWrite for FastPathStrea
 pub(super) mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio_test::{assert_pending, assert_ready_ok, task::spawn};
+    use trandb_access::TokenEntry;
+    use trandb_security::Tokens;
 
     use super::{super::test_service::WithoutHandlers, *};
     use crate::connection::state::ConnectionState;
@@ -397,6 +402,34 @@ pub(super) mod tests {
         assert_eq!(responses.len(), 4, "{responses:?}");
         assert!(responses[1].ends_with("\r\n\r\none"), "{responses:?}");
         assert!(responses[3].ends_with("\r\n\r\ntwo"), "{responses:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slowed_token_waits_for_its_turns() {
+        let (mut client, mut server) = connection();
+        let entry = |name| TokenEntry {
+            admin: true,
+            ..TokenEntry::new(name, name)
+        };
+        server.app.access.tokens = Some(Tokens::fixed(vec![entry("a"), entry("b")]));
+        let principal = server
+            .app
+            .access
+            .identify(Some(&HeaderValue::from_static("Bearer a")));
+        // A little more than one request a second.
+        principal
+            .share()
+            .expect("two names")
+            .set_pace(Some(4_500.0));
+        let requests = [&put("one"), GET, GET]
+            .concat()
+            .replace("host:", "authorization: Bearer a\r\nhost:");
+        client.write_all(requests.as_bytes()).await.expect("sent");
+        for _ in 0..3 {
+            assert_eq!(read(&mut server), None);
+            assert_eq!(responses(&mut client).await.len(), 1);
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
     }
 
     #[tokio::test]

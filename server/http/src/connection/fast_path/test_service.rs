@@ -18,7 +18,7 @@ pub(super) struct WithoutHandlers {
     database: Arc<Database<LocalShards>>,
     in_flight: Arc<InFlightBytes>,
     metrics: Arc<Metrics>,
-    access: AccessControl,
+    pub(super) access: AccessControl,
     telemetry: Telemetry,
 }
 

@@ -3,17 +3,15 @@
 //! No type of openraft is stored, so that its releases cannot change the format. The order of all
 //! variants and fields is part of the format.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::InvalidRecord,
     group::{
-        LogPosition, ReplicaId, StateMachine,
-        raft::types::{
-            EntryOf, Proposal, SnapshotMeta, StoredMembership, VoteOf, log_id, position,
+        LogPosition, ReplicaId,
+        raft::{
+            entry_format::{Entry, Membership},
+            types::{SnapshotMeta, StoredMembership, VoteOf, log_id, position},
         },
     },
     ids::Epoch,
@@ -99,71 +97,6 @@ impl From<Vote> for VoteOf {
             committed: vote.is_elected,
             ..Self::new(vote.term, vote.candidate)
         }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Entry<C> {
-    position: LogPosition,
-    payload: Payload<C>,
-}
-
-#[derive(Serialize, Deserialize)]
-enum Payload<C> {
-    Blank,
-    Command(Proposal<C>),
-    Membership(Membership),
-}
-
-/// Converts an entry of a log to a stored one.
-pub(in crate::group::raft) fn store_entry<S: StateMachine>(
-    entry: &EntryOf<S>,
-) -> Entry<S::Command> {
-    let payload = match &entry.payload {
-        EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(proposal) => Payload::Command(proposal.clone()),
-        EntryPayload::Membership(membership) => Payload::Membership(Membership::new(membership)),
-    };
-    Entry {
-        position: position(&entry.log_id),
-        payload,
-    }
-}
-
-/// Converts a stored entry to that of a log.
-pub(super) fn load_entry<S: StateMachine>(
-    entry: Entry<S::Command>,
-) -> Result<EntryOf<S>, InvalidRecord> {
-    let payload = match entry.payload {
-        Payload::Blank => EntryPayload::Blank,
-        Payload::Command(proposal) => EntryPayload::Normal(proposal),
-        Payload::Membership(membership) => EntryPayload::Membership(membership.load()?),
-    };
-    Ok(EntryOf::<S> {
-        log_id: log_id(entry.position),
-        payload,
-    })
-}
-
-#[derive(Serialize, Deserialize)]
-struct Membership {
-    /// One set, or two during a change.
-    voters: Vec<BTreeSet<ReplicaId>>,
-    /// The peer addresses of voters and learners.
-    members: BTreeMap<ReplicaId, String>,
-}
-
-impl Membership {
-    fn new(membership: &openraft::Membership<ReplicaId, String>) -> Self {
-        let members = membership.nodes().map(|(id, addr)| (*id, addr.clone()));
-        Self {
-            voters: membership.get_joint_config().clone(),
-            members: members.collect(),
-        }
-    }
-
-    fn load(self) -> Result<openraft::Membership<ReplicaId, String>, InvalidRecord> {
-        openraft::Membership::new(self.voters, self.members).map_err(|_| InvalidRecord::Malformed)
     }
 }
 

@@ -19,7 +19,10 @@ use crate::{
     ids::GroupId,
 };
 
-use super::record::{Entry, Record, SlotState, SnapshotHeader, load_entry};
+use super::{
+    super::entry_format::{Entry, load_entry},
+    record::{Record, SlotState, SnapshotHeader},
+};
 
 /// The reason why a replica cannot be rebuilt.
 #[derive(Debug, thiserror::Error)]

@@ -51,6 +51,9 @@ const WRITES: [&str; 8] = [
 /// The statuses with which they can report an outcome.
 const OUTCOME_STATUSES: [&str; 7] = ["200", "204", "404", "409", "412", "413", "422"];
 
+/// The operations that can be stale reads.
+const STALE_READS: [&str; 4] = ["get", "get_many", "list", "count"];
+
 type Link = (
     &'static str,
     &'static str,
@@ -89,7 +92,7 @@ const UUID: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$";
 const ETAG: &str = "^\"[!#-~]+\"$";
 
 /// Completes the description that the handlers have generated. `error_codes` gets a path and a method.
-pub(super) fn document(
+pub fn document(
     operations: utoipa::openapi::OpenApi,
     error_codes: fn(&str, &str) -> &'static [ErrorCode],
     audience: fn(&str) -> Audience,
@@ -136,6 +139,9 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     }
     let mut parameters = parameters.as_array().cloned().unwrap_or_default();
     parameters.extend(WRITES.contains(&id.as_str()).then(write_id_parameter));
+    if STALE_READS.contains(&id.as_str()) {
+        parameters.extend(stale_parameters());
+    }
     parameters.push(request_id_parameter());
     operation["parameters"] = parameters.into();
     if let Some(body) = operation.get_mut("requestBody") {
@@ -166,6 +172,14 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
         response["headers"]["X-Request-Id"] = request_id_header();
     }
     for (status, response) in named_members(operation, "responses") {
+        if STALE_READS.contains(&id.as_str())
+            && ["200", "304", "404", "412"].contains(&status.as_str())
+        {
+            response["headers"]["Trandb-Stale"] = json!({
+                "description": "After `stale=true`: the milliseconds since the replica was last known to be current, or `unknown`",
+                "schema": { "type": "string" },
+            });
+        }
         if WRITES.contains(&id.as_str()) && OUTCOME_STATUSES.contains(&status.as_str()) {
             response["headers"]["Trandb-Receipt"] = json!({
                 "description": "After a write with an id: the text for `receipts`, which acknowledges its outcome",
@@ -178,6 +192,21 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
         operation["responses"]["200"]["links"][name] =
             json!({ "operationId": next, "parameters": parameters });
     }
+}
+
+fn stale_parameters() -> [Value; 2] {
+    [
+        json!({
+            "name": "stale", "in": "query", "required": false,
+            "description": "Reads this node's own replica, also without a majority. The result may be out of date",
+            "schema": { "type": "boolean" },
+        }),
+        json!({
+            "name": "max_age_ms", "in": "query", "required": false,
+            "description": "With `stale=true`: the greatest age of a replica that may answer",
+            "schema": { "type": "integer", "minimum": 0, "maximum": u64::MAX },
+        }),
+    ]
 }
 
 /// Replaces the nullable schema of an optional parameter: a parameter cannot be `null`.

@@ -1,0 +1,85 @@
+//! The rule of stale reads: they show only values that were committed before the response, however long ago.
+//!
+//! A single server has no old replica, so there a stale read is judged like any other.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{History, Record, responses, watches::cause};
+use crate::api::{Call, ChangeKind, Query, Reply, Row};
+
+/// Judges the stale reads of a cluster. Returns the history that the other rules judge.
+pub(super) fn check_and_remove(history: &History) -> Result<History, String> {
+    let mut rest = history.clone();
+    for mut record in std::mem::take(&mut rest.records) {
+        if let Call::StaleRead(query, _) = record.request.call.clone() {
+            record.request.call = Call::Read(query.clone(), None);
+            if history.environment.is_cluster {
+                check(&record, &query, history)
+                    .map_err(|anomaly| format!("{anomaly}: {record}"))?;
+                continue;
+            }
+        }
+        rest.records.push(record);
+    }
+    Ok(rest)
+}
+
+fn check(record: &Record, query: &Query, history: &History) -> Result<(), &'static str> {
+    responses::check(record, history)?;
+    let ranges = query.keys();
+    let may_show = |key: &str| {
+        ranges.iter().any(|range| range.includes(key))
+            && record.request.token.is_none_or(|token| token.reads(key))
+    };
+    match &record.reply {
+        Reply::Rows(found) if !found.rows.iter().all(|row| may_show(&row.key)) => {
+            Err("a stale read has a foreign key")
+        }
+        Reply::Rows(found)
+            if !found
+                .rows
+                .iter()
+                .all(|row| was_committed(row, record, history)) =>
+        {
+            Err("a stale read has a value that was not committed")
+        }
+        Reply::Count(count, _)
+            if *count
+                > history
+                    .keys()
+                    .filter(|key| may_show(key))
+                    .collect::<BTreeSet<_>>()
+                    .len() =>
+        {
+            Err("a stale read counts a key that never existed")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether an event has `row`, and its write was sent before the response to `read`.
+fn was_committed(row: &Row, read: &Record, history: &History) -> bool {
+    let agrees = |written: &Row| {
+        (&written.key, &written.version) == (&row.key, &row.version)
+            && written.size == row.value.as_ref().map(Bytes::len).or(row.size)
+            && (written.value.is_none() || row.value.is_none() || written.value == row.value)
+    };
+    let event = history.events.iter().find(|event| {
+        event
+            .changes
+            .iter()
+            .any(|change| change.kind == ChangeKind::Put && agrees(&change.row))
+    });
+    // The response that names the version may be that of a repeat.
+    let was_sent = |call: &Call| {
+        history
+            .records
+            .iter()
+            .any(|copy| copy.invoked < read.completed && copy.request.call == *call)
+    };
+    event.is_some_and(|event| {
+        cause(event, history).is_none_or(|(write, _)| was_sent(&write.request.call))
+    })
+}

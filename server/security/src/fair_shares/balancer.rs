@@ -1,0 +1,246 @@
+//! Decides which shares are slowed, and to which pace. It has no clock and does no I/O.
+//!
+//! All slowed shares have the same pace. While the server is saturated, the pace falls towards the rate of the busiest
+//! share that is not slowed. Otherwise the pace rises, until it delays nothing. That approaches max-min fairness without
+//! knowing the server's capacity.
+
+use std::time::Duration;
+
+/// Rates that differ by less than this factor count as even.
+const UNEVEN: f64 = 1.25;
+
+/// The factors by which one decision lowers or raises the pace.
+const DECREASE: f64 = 0.75;
+const INCREASE: f64 = 1.1;
+
+/// The part of another share's rate that a slowed share gets. Delayed requests cost more: each needs a timer, and they
+/// form smaller batches.
+const DELAYED_EFFICIENCY: f64 = 0.7;
+
+/// The lowest pace, as a part of an even share of the throughput at which the slowing began. The cause of the saturation
+/// may be another one, which no delay would remove.
+const PACE_MIN: f64 = 0.25;
+
+/// The weight of the latest interval in a rate.
+const SMOOTHING: f64 = 0.5;
+
+/// The intervals for which a share counts as active after its last request, and as slowed after its last backlog.
+const MEMORY_INTERVALS: u32 = 10;
+
+/// The use of a share in one interval.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Usage {
+    pub(super) work: f64,
+    /// Whether its next request would have to wait.
+    pub(super) has_backlog: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Account {
+    /// Work per second, smoothed.
+    rate: f64,
+    /// The remaining intervals in each state.
+    active_for: u32,
+    slowed_for: u32,
+}
+
+impl Account {
+    fn is_slowed(&self) -> bool {
+        self.slowed_for > 0
+    }
+
+    fn runs_freely(&self) -> bool {
+        self.active_for > 0 && !self.is_slowed()
+    }
+
+    fn record(&mut self, usage: Usage, interval: Duration) {
+        let renewed = |left: u32, is_renewed| {
+            if is_renewed {
+                MEMORY_INTERVALS
+            } else {
+                left.saturating_sub(1)
+            }
+        };
+        self.rate += SMOOTHING * (usage.work / interval.as_secs_f64() - self.rate);
+        self.active_for = renewed(self.active_for, usage.work > 0.0);
+        self.slowed_for = renewed(self.slowed_for, usage.has_backlog);
+    }
+}
+
+/// The state between two decisions.
+#[derive(Debug)]
+pub(super) struct Balancer {
+    accounts: Vec<Account>,
+    /// Work per second for each slowed share.
+    pace: f64,
+    pace_min: f64,
+}
+
+impl Balancer {
+    pub(super) fn new(shares: usize) -> Self {
+        Self {
+            accounts: vec![Account::default(); shares],
+            pace: 0.0,
+            pace_min: 0.0,
+        }
+    }
+
+    /// Whether no share has been used for a while. None is slowed then.
+    pub(super) fn is_idle(&self) -> bool {
+        self.accounts.iter().all(|account| account.active_for == 0)
+    }
+
+    /// The pace of each share that is slowed.
+    pub(super) fn paces(&self) -> impl Iterator<Item = Option<f64>> {
+        self.accounts
+            .iter()
+            .map(|account| account.is_slowed().then_some(self.pace))
+    }
+
+    /// Takes the usage of each share in the last `interval`.
+    pub(super) fn decide(
+        &mut self,
+        usages: impl Iterator<Item = Usage>,
+        interval: Duration,
+        is_saturated: bool,
+    ) {
+        for (account, usage) in self.accounts.iter_mut().zip(usages) {
+            account.record(usage, interval);
+        }
+        let Some(least) = self.free_rates().reduce(f64::min) else {
+            // Nobody would gain from a delay.
+            for account in &mut self.accounts {
+                account.slowed_for = 0;
+            }
+            return;
+        };
+        if is_saturated {
+            self.slow_the_busiest(least);
+            let even = DELAYED_EFFICIENCY * self.free_rates().fold(0.0, f64::max);
+            self.pace = (DECREASE * self.pace).max(even).max(self.pace_min);
+        } else {
+            self.pace *= INCREASE;
+        }
+    }
+
+    fn free_rates(&self) -> impl Iterator<Item = f64> {
+        self.accounts
+            .iter()
+            .filter(|account| account.runs_freely())
+            .map(|account| account.rate)
+    }
+
+    /// Slows the shares at the top, unless they are even with the `least` rate.
+    fn slow_the_busiest(&mut self, least: f64) {
+        let active = self
+            .accounts
+            .iter()
+            .filter(|account| account.active_for > 0);
+        let (top, total, count) = active.fold((0.0, 0.0, 0.0), |(top, total, count), account| {
+            (account.rate.max(top), total + account.rate, count + 1.0)
+        });
+        if !self.accounts.iter().any(Account::is_slowed) {
+            (self.pace, self.pace_min) = (top, PACE_MIN * total / count);
+        }
+        for account in &mut self.accounts {
+            if account.runs_freely() && account.rate > UNEVEN * least && UNEVEN * account.rate > top
+            {
+                account.slowed_for = MEMORY_INTERVALS;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A client that would do `.1` work per second over `.0` connections.
+    type Client = (f64, f64);
+
+    const FLOOD: Client = (256.0, f64::INFINITY);
+    const BUSY: Client = (32.0, f64::INFINITY);
+    const LIGHT: Client = (1.0, 10.0);
+    const ABSENT: Client = (1.0, 0.0);
+
+    /// Runs a server with a capacity of 1,000 that is fair to connections. Returns the mean rates after a warm-up.
+    fn run<const N: usize>(
+        balancer: &mut Balancer,
+        clients: [Client; N],
+        saturated_at: f64,
+    ) -> [f64; N] {
+        let mut means = [0.0; N];
+        for round in 0..130 {
+            let paces: Vec<_> = balancer
+                .paces()
+                .map(|pace| pace.unwrap_or(f64::INFINITY))
+                .collect();
+            let rates_at = |level: f64| -> [f64; N] {
+                std::array::from_fn(|at| (clients[at].0 * level).min(clients[at].1).min(paces[at]))
+            };
+            let levels = (0..500).map(|step| rates_at(1.01_f64.powi(step)));
+            let rates = levels
+                .take_while(|rates| rates.iter().sum::<f64>() <= 1_000.0)
+                .last()
+                .unwrap();
+            let usages = rates.iter().zip(&paces).map(|(&work, &pace)| Usage {
+                work,
+                has_backlog: work >= pace,
+            });
+            balancer.decide(
+                usages,
+                Duration::from_secs(1),
+                rates.iter().sum::<f64>() > saturated_at,
+            );
+            for (mean, rate) in means.iter_mut().zip(rates).filter(|_| round >= 30) {
+                *mean += rate / 100.0;
+            }
+        }
+        means
+    }
+
+    fn rates<const N: usize>(clients: [Client; N]) -> [f64; N] {
+        run(&mut Balancer::new(N), clients, 850.0)
+    }
+
+    #[test]
+    fn busy_tokens_share_a_saturated_server() {
+        let [flood, busy] = rates([FLOOD, BUSY]);
+        assert!(busy > 500.0 && flood > 350.0, "{flood}, {busy}");
+        let three = rates([FLOOD, (128.0, f64::INFINITY), BUSY]);
+        assert!(three.iter().all(|rate| *rate > 250.0), "{three:?}");
+    }
+
+    #[test]
+    fn flood_gets_what_a_light_token_leaves() {
+        let [flood, light] = rates([FLOOD, LIGHT]);
+        assert!(flood > 700.0 && light > 9.9, "{flood}, {light}");
+    }
+
+    #[test]
+    fn slowing_needs_saturation_and_an_uneven_rival() {
+        for clients in [
+            [FLOOD, ABSENT],
+            [(256.0, 700.0), LIGHT],
+            [(256.0, 300.0), (32.0, 300.0)],
+        ] {
+            let mut balancer = Balancer::new(2);
+            run(&mut balancer, [FLOOD, BUSY], 850.0);
+            assert_eq!(
+                balancer
+                    .paces()
+                    .map(|pace| pace.is_some())
+                    .collect::<Vec<_>>(),
+                [true, false]
+            );
+            run(&mut balancer, clients, 850.0);
+            assert!(balancer.paces().all(|pace| pace.is_none()), "{clients:?}");
+        }
+    }
+
+    #[test]
+    fn saturation_by_another_cause_stops_nobody() {
+        let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
+        assert!(flood > 50.0, "{flood}");
+    }
+}
