@@ -327,9 +327,9 @@ planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-d
     "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
     "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`
 bench *FLAGS:
-    @if [ "${1-}" = clients ]; then just _bench-clients "${@:2}"; else just _bench-servers "$@"; fi
+    @case "${1-}" in clients | client-failover) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
 
 _bench-servers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench "$@"
@@ -337,6 +337,11 @@ _bench-servers *FLAGS: _bench-build
 # A slower server would raise the clients' CPU time too.
 _bench-clients *FLAGS: _static-binary _python-client
     {{ target_dir }}/python-client/bin/python -B client/python/bench/cost.py --server {{ shipped }}/trandb-server "$@"
+
+_bench-client-failover *FLAGS: _static-binary _python-client
+    {{ build_as_for_tests }} --bin trandb-driver
+    {{ target_dir }}/python-client/bin/python -B client/python/bench/failover.py --server {{ shipped }}/trandb-server \
+        --rust-driver {{ target_dir }}/debug/trandb-driver "$@"
 
 # Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
 bench-peers *FLAGS: _bench-build
@@ -358,7 +363,7 @@ _test-image: _programs
 # Build the image `trandb`; Docker compiles its Linux binaries (needs the internet)
 [macos]
 image:
-    docker build -t trandb -t trandb:test -f docker/Dockerfile .
+    docker build --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)" -t trandb -t trandb:test -f docker/Dockerfile .
 
 _static-binary TARGET=host *FLAGS:
     {{ build_as_shipped }} -p trandb-server -p trandb-cli --target "$@"

@@ -17,7 +17,7 @@ use crate::{
     Entry, Error, InvalidKey, Key, Limits, Stat, Ttl,
     effect::Effect,
     error::Kind,
-    request::{TTL, admin_request, read_request},
+    request::{admin_request, read_request},
     response::{self, AttemptError},
     sender::Sender,
 };
@@ -72,14 +72,13 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
         let (key, request) = key_read_request(Method::GET, key)?;
-        let read = |response: &Response<Bytes>| {
-            let ttl = response
-                .headers()
-                .get(TTL)
-                .and_then(|ttl| ttl.to_str().ok()?.parse().ok());
-            Ok(response::parse_get(response)?.map(|entry| (entry, ttl)))
-        };
-        self.send(Some(&key), Effect::Read, request, read).await
+        self.send(
+            Some(&key),
+            Effect::Read,
+            request,
+            response::parse_get_with_ttl,
+        )
+        .await
     }
 
     /// Returns the version and size of `key`'s value without its bytes, or `None` if it has no
@@ -158,6 +157,15 @@ impl Client {
         self.send_admin(&path).await
     }
 
+    /// Sets the preferred zone for leaders. `None` removes the preference.
+    ///
+    /// Returns when the change is decided; [`cluster`](Self::cluster) shows how the leaders move.
+    pub async fn set_leader_zone(&self, zone: Option<&str>) -> Result<(), Error> {
+        let zone = path::encode(zone.unwrap_or_default());
+        let path = format!("/cluster/leader-zone?zone={zone}");
+        self.send_admin(&path).await
+    }
+
     /// Doubles the shards until there are `count`.
     ///
     /// Returns when the change is decided. [`cluster_overview`](Self::cluster_overview) shows its progress.
@@ -212,7 +220,7 @@ impl Client {
         response
             .await
             .and_then(|response| response::parse_recover(&response))
-            .map_err(|failure| Error::new(failure.kind, effect, 1))
+            .map_err(|failure| Error::new(failure.kind, effect, 1).of_cluster_change())
     }
 
     async fn send_admin(&self, path_and_query: &str) -> Result<(), Error> {
@@ -221,6 +229,7 @@ impl Client {
         let request = admin_request(path_and_query, effect)?;
         self.send(None, effect, request, response::parse_admin)
             .await
+            .map_err(Error::of_cluster_change)
     }
 
     /// Returns whether the current endpoint is ready to serve. Sends one request, without retries

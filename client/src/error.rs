@@ -54,6 +54,8 @@ struct Inner {
     is_unmet_condition: bool,
     /// Whether the call has drawn the id of its write, so that the next call would have another one.
     has_drawn_id: bool,
+    /// Whether the request changes the cluster, and writes no key.
+    is_cluster_change: bool,
 }
 
 /// The cause of the last attempt's failure.
@@ -198,6 +200,7 @@ impl Error {
             server_problem: None,
             is_unmet_condition: false,
             has_drawn_id: false,
+            is_cluster_change: false,
         }))
     }
 
@@ -255,6 +258,12 @@ impl Error {
     /// Marks a write whose next call would have another id. It is not retryable while its outcome is unknown.
     pub(crate) fn with_drawn_id(mut self) -> Self {
         self.0.has_drawn_id = true;
+        self
+    }
+
+    /// Marks the failure of a change of the cluster, so that its message speaks of no write.
+    pub(crate) fn of_cluster_change(mut self) -> Self {
+        self.0.is_cluster_change = true;
         self
     }
 

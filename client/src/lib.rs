@@ -56,7 +56,7 @@
 //! Keys can [expire](Put::ttl), [count](Client::add), be [watched](Client::watch) and serve as [locks](Lock).
 //! A value can be [JSON](Client::put_json), and a key a [tuple](mod@tuple).
 //! A [`Snapshot`] serves many reads at one moment. A [`Session`] deletes its keys when their owner is gone, and an
-//! [`Election`] chooses one leader among sessions.
+//! [`Election`] chooses one leader among sessions. A [`StaleReader`] reads from a cluster that has no majority.
 //!
 //! The client caches no values, and renews nothing in the background. Any node of a cluster serves any key:
 //! [`ClientBuilder::spread_requests`] uses all endpoints, and [`ClientBuilder::prefer_leaders`] saves a hop.
@@ -106,6 +106,7 @@ mod endpoint;
 mod entry;
 mod error;
 mod json;
+mod key_batch;
 mod key_waiter;
 mod leader_cache;
 mod lease;
@@ -122,6 +123,7 @@ mod sender;
 mod session;
 mod slash_guard;
 mod snapshot;
+mod stale;
 mod testing;
 mod transaction;
 mod transaction_ids;
@@ -145,6 +147,7 @@ pub use lock::Lock;
 pub use retry::RetryPolicy;
 pub use session::Session;
 pub use snapshot::Snapshot;
+pub use stale::{Stale, StaleList, StaleReader};
 /// The conditions and ranges that [`Client::commit_with`] takes.
 pub use trandb_common::predicate;
 /// The types returned by [`Client::cluster`].

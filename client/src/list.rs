@@ -17,10 +17,10 @@ use crate::{
     effect::Effect,
     error::Kind,
     request::{build_request, read_request},
-    response,
+    response::{self, AttemptError},
 };
 
-const VALUES: &str = "/values";
+pub(crate) const VALUES: &str = "/values";
 
 /// A request for a listing, made by [`Client::list`].
 ///
@@ -34,7 +34,7 @@ pub struct List {
     client: Client,
     prefix: String,
     after: Option<Result<Key, InvalidKey>>,
-    limit: Option<usize>,
+    pub(crate) limit: Option<usize>,
     start: Option<Result<Key, InvalidKey>>,
     end: Option<Result<Key, InvalidKey>>,
     reverse: bool,
@@ -182,6 +182,10 @@ impl List {
     /// [`folders`](KeyPage::folders), as in S3. There are one to eight delimiters. A folder counts as one key, and costs
     /// as much. [`after`](Self::after) skips the whole folder of its key. An older server refuses the request.
     pub async fn folder_page(&self, delimiters: &[&str]) -> Result<KeyPage, Error> {
+        self.fetch_page(&self.folder_target(delimiters)?).await
+    }
+
+    pub(crate) fn folder_target(&self, delimiters: &[&str]) -> Result<String, Error> {
         if !(1..=LIST_DELIMITERS_MAX).contains(&delimiters.len()) || delimiters.contains(&"") {
             let what = "a listing takes one to eight delimiters that are not empty";
             return Err(Error::configuration(what, None));
@@ -191,20 +195,12 @@ impl List {
             let separator = if target.contains('?') { '&' } else { '?' };
             target = format!("{target}{separator}delimiter={}", path::encode(delimiter));
         }
-        self.fetch_page(&target).await
+        Ok(target)
     }
 
     async fn fetch_page(&self, target: &str) -> Result<KeyPage, Error> {
         let request = read_request(Method::GET, target)?;
-        let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
-        let page = |response: &Response<Bytes>| {
-            response::parse_page(
-                response,
-                |page: &KeyPage| page.next.as_ref(),
-                after,
-                self.reverse,
-            )
-        };
+        let page = |response: &Response<Bytes>| self.parse_keys(response);
         self.client
             .sender
             .send_for_prefix(&self.prefix, Effect::Read, request, page)
@@ -215,15 +211,7 @@ impl List {
     /// [`RangePage::next`] says whether it is the last.
     pub async fn values(&self) -> Result<RangePage, Error> {
         let request = read_request(Method::GET, &self.target(VALUES, false)?)?;
-        let after = self.after.as_ref().and_then(|after| after.as_ref().ok());
-        let page = |response: &Response<Bytes>| {
-            response::parse_page(
-                response,
-                |page: &RangePage| page.next.as_ref(),
-                after,
-                self.reverse,
-            )
-        };
+        let page = |response: &Response<Bytes>| self.parse_values(response);
         self.client
             .sender
             .send_for_prefix(&self.prefix, Effect::Read, request, page)
@@ -255,12 +243,7 @@ impl List {
 
     /// Counts the selected keys, whatever the limit.
     pub async fn count(&self) -> Result<KeyCount, Error> {
-        let target = Self {
-            limit: None,
-            ..self.clone()
-        }
-        .target("/count", false)?;
-        let request = read_request(Method::GET, &target)?;
+        let request = read_request(Method::GET, &self.count_target()?)?;
         self.client
             .sender
             .send_for_prefix(&self.prefix, Effect::Read, request, response::parse_json)
@@ -298,8 +281,41 @@ impl List {
         }
     }
 
+    pub(crate) fn parse_keys(&self, response: &Response<Bytes>) -> Result<KeyPage, AttemptError> {
+        response::parse_page(
+            response,
+            |page: &KeyPage| page.next.as_ref(),
+            self.after_key(),
+            self.reverse,
+        )
+    }
+
+    pub(crate) fn parse_values(
+        &self,
+        response: &Response<Bytes>,
+    ) -> Result<RangePage, AttemptError> {
+        response::parse_page(
+            response,
+            |page: &RangePage| page.next.as_ref(),
+            self.after_key(),
+            self.reverse,
+        )
+    }
+
+    fn after_key(&self) -> Option<&Key> {
+        self.after.as_ref()?.as_ref().ok()
+    }
+
+    pub(crate) fn count_target(&self) -> Result<String, Error> {
+        let unlimited = Self {
+            limit: None,
+            ..self.clone()
+        };
+        unlimited.target("/count", false)
+    }
+
     /// Builds the path and query. `all` confirms the deletion of all keys.
-    fn target(&self, path: &str, all: bool) -> Result<String, Error> {
+    pub(crate) fn target(&self, path: &str, all: bool) -> Result<String, Error> {
         let refused = |kind| Error::not_sent(kind, Effect::Read);
         let invalid_key = |error| refused(Kind::InvalidKey(error));
         let mut query = Vec::new();

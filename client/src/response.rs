@@ -18,8 +18,9 @@ use trandb_common::{
 };
 
 use crate::{
-    Entry, Key, Limits, Stat, TransactionStatus,
+    Entry, Key, Limits, Stat, TransactionStatus, Ttl,
     error::{Kind, ProblemDetails},
+    request::TTL,
 };
 
 /// A failed attempt.
@@ -53,6 +54,17 @@ pub(crate) fn parse_get(response: &Response<Bytes>) -> Result<Option<Entry>, Att
         ));
     }
     Ok(Some(Entry { value, version }))
+}
+
+/// `GET /keys/{key}`, with the key's time to live.
+pub(crate) fn parse_get_with_ttl(
+    response: &Response<Bytes>,
+) -> Result<Option<(Entry, Option<Ttl>)>, AttemptError> {
+    let ttl = response
+        .headers()
+        .get(TTL)
+        .and_then(|ttl| ttl.to_str().ok()?.parse().ok());
+    Ok(parse_get(response)?.map(|entry| (entry, ttl)))
 }
 
 /// `HEAD /keys/{key}`.

@@ -5,23 +5,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Response};
 use trandb_common::{
-    limits::TRANSACTION_OPERATIONS_MAX,
     path,
-    wire::{
-        keys::KeyValues,
-        snapshots::{OpenedSnapshot, SnapshotRequest},
-    },
+    wire::snapshots::{OpenedSnapshot, SnapshotRequest},
 };
 
 use crate::{
     Client, Entry, Error, InvalidKey, Key, KeyCount, List, SnapshotId, Watch,
     effect::Effect,
+    key_batch::{first_batch, parse_batch},
     request::{open_request, parse_key, parse_ttl, read_request},
     response,
 };
-
-/// Longest path and query of a read of many keys, in bytes. Many proxies refuse more than 8 KiB.
-const TARGET_BYTES_MAX: usize = 7 * 1024;
 
 /// The keys of a prefix at one moment, for any number of reads at any node. Writers never wait for its readers.
 ///
@@ -139,45 +133,17 @@ impl Snapshot {
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
         let mut entries = Vec::with_capacity(keys.len());
         while entries.len() < keys.len() {
-            let (target, batch) = self.first_batch(&keys[entries.len()..]);
+            let target = format!("/values?snapshot={}", self.id);
+            let (target, batch) = first_batch(target, &keys[entries.len()..]);
             let request = read_request(Method::GET, &target)?;
-            let read = |response: &Response<Bytes>| {
-                let KeyValues { values } = response::parse_json(response)?;
-                if !values.iter().map(|row| &row.key).eq(batch) {
-                    return Err(response::invalid_response(
-                        response.status(),
-                        "has other keys than the request",
-                    ));
-                }
-                Ok(values)
-            };
-            let values = self
-                .client
-                .send(batch.first(), Effect::Read, request, read)
-                .await?;
-            entries.extend(values.iter().map(|row| {
-                Some(Entry {
-                    value: row.value()?,
-                    version: row.version?,
-                })
-            }));
+            let read = |response: &Response<Bytes>| parse_batch(response, batch);
+            entries.extend(
+                self.client
+                    .send(batch.first(), Effect::Read, request, read)
+                    .await?,
+            );
         }
         Ok(entries)
-    }
-
-    /// Returns the target that reads as many of `keys` as fit into a request, and those keys. Any one key fits.
-    fn first_batch<'a>(&self, keys: &'a [Key]) -> (String, &'a [Key]) {
-        let mut target = format!("/values?snapshot={}", self.id);
-        let mut count = 0;
-        for key in keys.iter().take(TRANSACTION_OPERATIONS_MAX) {
-            let parameter = format!("&key={}", path::encode(key.as_str()));
-            if target.len() + parameter.len() > TARGET_BYTES_MAX {
-                break;
-            }
-            target.push_str(&parameter);
-            count += 1;
-        }
-        (target, &keys[..count])
     }
 
     /// Like [`Client::list`], for keys, counts and pages of values. `prefix` starts with the snapshot's own prefix, or

@@ -8,7 +8,7 @@
 
 use std::env;
 
-fn main() {
+pub(crate) fn main() {
     println!("cargo::rerun-if-env-changed=CARGO_CFG_TARGET_FEATURE");
     let target = |name: &str| env::var(format!("CARGO_CFG_TARGET_{name}")).unwrap_or_default();
     let is_static = target("FEATURE").split(',').any(|it| it == "crt-static");

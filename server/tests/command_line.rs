@@ -51,8 +51,13 @@ fn help_names_every_flag_and_its_variable() {
 #[test]
 fn version_is_that_of_the_crate() {
     let output = run(&["--version"]);
-    let expected = format!("trandb-server {}\n", env!("CARGO_PKG_VERSION"));
-    assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
+    let line = String::from_utf8_lossy(&output.stdout);
+    let build = line
+        .strip_prefix(concat!("trandb-server ", env!("CARGO_PKG_VERSION"), " ("))
+        .and_then(|rest| rest.strip_suffix(")\n"))
+        .expect("the version and the build");
+    let is_commit = build.len() == 7 && u32::from_str_radix(build, 16).is_ok();
+    assert!(is_commit || ["debug build", "unknown commit"].contains(&build));
 }
 
 #[test]

@@ -38,21 +38,21 @@ Exit codes:
     9  doctor: the database has problems
    10  lock, elect: the lock was lost, and the command was ended
   127  lock, elect: the command was not found
-  130  interrupted; 143 by SIGTERM
-  141  the reader of the output has closed it
+  130  interrupted by Ctrl-C (after SIGTERM the code is 143)
+  141  the output pipe was closed by its reader
 
 Examples:
   trandb put user/1 Ada                      prints the new version
   trandb get user/1
   trandb txn <<< 'check user/1 absent
-  put user/1 Ada'                            all of it or nothing
+  put user/1 Ada'                            writes only if the check holds
   trandb put --if-version e1-2f user/1 Grace
   trandb export user/ --output users.jsonl
   trandb --endpoint 10.0.0.2:8080 import --input users.jsonl";
 
-/// Keys and values of a TranDB, from a shell
+/// Read and write the keys of a TranDB database, and administer the database
 #[derive(Debug, Parser)]
-#[command(name = "trandb", version, after_help = AFTER_HELP, max_term_width = 100)]
+#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP, max_term_width = 100)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -104,7 +104,8 @@ pub(crate) enum Command {
     Get(keys::Get),
     /// Print the values of several keys at one moment
     ///
-    /// A line has key and value, escaped and separated by a tab. A key without a value stands alone.
+    /// Each line has a key and its value, escaped and separated by a tab. If a key has no value, its line has only the
+    /// key.
     GetMany(ranges::GetMany),
     /// Write a value, replacing the current one
     Put(keys::Put),
@@ -112,7 +113,7 @@ pub(crate) enum Command {
     Add(updates::Add),
     /// Append to a value, and print the whole value
     Append(updates::Append),
-    /// Keep the greater of two decimal integers, and print it
+    /// Raise a key's integer value to at least a given number, and print the result
     Max(updates::Max),
     /// Print or change the time until a key expires
     Ttl(updates::TtlOptions),
@@ -124,11 +125,11 @@ pub(crate) enum Command {
     Count(ranges::Count),
     /// Print the changes of keys as they are committed
     ///
-    /// A line has `put`, `delete` or `expire`, the key and the value, escaped and separated by tabs. With --json a line
-    /// has all changes of one transaction, and the id for --after. The watch resumes by itself after a failure. Exit
-    /// code 4 means that it was refused, or has missed changes.
+    /// Each line has `put`, `delete` or `expire`, then the key and the value, escaped and separated by tabs. With
+    /// --json, each line has all changes of one transaction, and an id that you can pass to --after later. The watch
+    /// resumes automatically after a failure. Exit code 4 means that the watch was refused, or has missed changes.
     Watch(watch::Options),
-    /// Open or close a snapshot: many reads of one moment, while writes go on
+    /// Open, list or close snapshots, which let many reads see the same moment
     #[command(subcommand, after_help = snapshot::AFTER_HELP)]
     Snapshot(snapshot::SnapshotCommand),
     /// Open, renew or close a session, whose keys are deleted together when it ends
@@ -140,30 +141,30 @@ pub(crate) enum Command {
     /// Become the leader of an election, or print its leader
     #[command(after_help = lock::ELECT_HELP)]
     Elect(lock::Elect),
-    /// Write keys and values of one moment as lines of JSON, in byte order
+    /// Export keys and values as lines of JSON, in byte order
     ///
     /// The export reads a snapshot while writes go on. A key that expires has its remaining seconds as `ttl`.
     ///
-    /// If the server has no snapshots, or the token may read only a part of the prefix, the export reads key by key and
-    /// says so. A key written meanwhile then has its old or its new value. A key deleted meanwhile is skipped and
-    /// counted.
+    /// The export cannot use a snapshot if the server does not support snapshots, or if the token may read only a part
+    /// of the prefix. The export then prints a notice and reads key by key. A key that is written meanwhile has either
+    /// its old or its new value. A key that is deleted meanwhile is skipped and counted.
     Export(export::Export),
-    /// Put keys and values from JSON, as export writes it
+    /// Import keys and values in the JSON format of `trandb export`
     #[command(after_help = import::AFTER_HELP)]
     Import(import::Import),
-    /// Save all keys and values at one moment, or at every moment, while writes go on
+    /// Back up the database to a file, or run a continuous backup, while writes go on
     #[command(after_help = backup::AFTER_HELP)]
     Backup(backup::Backup),
-    /// Write a backup into an empty database of any size, or repair a prefix from it
+    /// Restore a backup into an empty database, or repair one prefix from a backup
     ///
-    /// Each range of keys is one transaction. The keys get new versions. Keep other clients away from them until
-    /// the restore is complete.
+    /// The database may have any number of nodes and shards. The restore takes many transactions, so keep other clients
+    /// away from the keys until it is complete. The keys get new versions.
     #[command(after_help = backup::RESTORE_HELP)]
     Restore(backup::Restore),
-    /// Keep another database at a recent moment of this one
+    /// Continuously copy this database into a second database, the mirror
     ///
-    /// The command outlasts outages of both, and continues after its own restart. Clients may read the target, and
-    /// must not write the mirrored keys until it is promoted.
+    /// The command waits while either database is down. If you restart the command, it continues where it stopped.
+    /// Clients may read the mirror. They must not write the mirrored keys until you run `trandb mirror promote`.
     #[command(after_help = mirror::AFTER_HELP)]
     Mirror(mirror::Mirror),
     /// Check, read and write many keys in one transaction
@@ -180,11 +181,11 @@ pub(crate) enum Command {
     /// Inspect and administer the cluster
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Examine all nodes for faults and unwise settings: exit code 0 or 9
+    /// Examine all nodes for faults and risky settings; exit code 9 reports a problem
     ///
     /// Each finding comes with its remedy. Nothing is changed.
     Doctor(doctor::Options),
-    /// Check under load that the database keeps its guarantees: exit code 0, 1 or 2
+    /// Check under load that the database keeps its guarantees
     ///
     /// Clients read and write through every node, and their history is judged while they run. They
     /// use a few hundred small keys below --prefix, which are removed at the end.
@@ -205,7 +206,7 @@ pub(crate) enum Command {
     Completions(completions::Options),
     /// Print the server's limits
     Limits,
-    /// Check whether the server is ready: exit code 0 or 5
+    /// Check whether the server is ready; the exit code is 5 if it is not
     Status,
 }
 
@@ -221,29 +222,35 @@ impl Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// Print members, groups and problems: exit code 0 or 5
+    /// Print the members, the Raft groups and any problems
     ///
-    /// The status is the view of the responding node. Only a group's leader knows the lag of its
-    /// followers.
+    /// Each shard is one Raft group. One more group, `members`, stores the cluster's configuration. The status is the
+    /// view of the responding node. Only a group's leader knows the lag of its followers.
+    ///
+    /// The exit code is 5 if the responding node is not ready, a member is not up, or a node has a problem.
     Status,
     /// Print the members
     Members,
     /// Remove a member: other nodes take over its shards, then its process ends
     Remove(cluster::Remove),
-    /// Remove all members except the named ones, and wait until those hold all data
+    /// Remove all members except the named ones, and wait until the data has moved
     ///
     /// After exit code 0 the other nodes can be switched off. The command can be repeated. It asks
     /// each kept member at its advertised address.
     Shrink(shrink::Shrink),
-    /// Change the number of replicas of each shard, and wait until all have it
+    /// Change the number of replicas of each shard, and wait until the change is complete
     ///
     /// Clients are served meanwhile. A shard survives the loss of fewer than half of its replicas. The command can be
     /// repeated.
     Replicas(replicas::Replicas),
+    /// Prefer the nodes of one zone as leaders, such as the zone in which the clients run
+    ///
+    /// The command does not wait for the leaders to move. `trandb cluster status` shows the zone and the leaders.
+    LeaderZone(cluster::LeaderZone),
     /// Double the shards, once or several times, and wait until all have split
     ///
-    /// Clients are served meanwhile. More shards spread the data and the load over more nodes. They cannot be merged
-    /// again. The command can be repeated.
+    /// Clients are served meanwhile. More shards spread the data and the load over more nodes. Shards cannot be merged
+    /// again. It is safe to repeat the command.
     Reshard(reshard::Reshard),
     /// Transfer a group's leadership to a member
     ///
@@ -255,7 +262,7 @@ pub(crate) enum Cluster {
     /// dead members had is lost. Groups that have a leader, or can elect one, do not change. A shard without
     /// any replica starts empty only with --allow-empty.
     ///
-    /// Send this to a live node: --endpoint.
+    /// Use --endpoint to send this command to a node that is running.
     Recover(cluster::Recover),
 }
 

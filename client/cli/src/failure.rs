@@ -552,6 +552,8 @@ fn reason_hint(reason: Reason) -> Option<&'static str> {
         Reason::SessionEnded => "its keys are deleted: `trandb session open` opens a new session",
         Reason::SessionFull => "delete some of the session's keys, or use a second session",
         Reason::SessionRequired => "name the session too: `trandb session list` shows the sessions",
+        Reason::TooStale => "raise --max-age, or name more nodes in --endpoint",
+        Reason::NoReplica => "name more nodes in --endpoint: another node may have a replica",
         Reason::ProtocolTooOld => "upgrade all nodes of the cluster",
         _ => return None,
     })

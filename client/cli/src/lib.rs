@@ -111,6 +111,9 @@ async fn dispatch(
         Command::Cluster(Cluster::Remove(remove)) => cluster::remove(context.get()?, &remove).await,
         Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(context.get()?, global, &to).await,
         Command::Cluster(Cluster::Replicas(to)) => replicas::set(context.get()?, &to).await,
+        Command::Cluster(Cluster::LeaderZone(to)) => {
+            cluster::set_leader_zone(context.get()?, &to).await
+        }
         Command::Cluster(Cluster::Reshard(to)) => reshard::reshard(context.get()?, &to).await,
         Command::Cluster(Cluster::Recover(dead)) => cluster::recover(context.get()?, &dead).await,
         Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(context.get()?, &to).await,

@@ -26,6 +26,12 @@ impl Error {
         let success = matches!(self.0.kind, Kind::InvalidResponse { .. });
         match (self.0.effect, self.outcome(), self.may_be_sent_again()) {
             _ if self.0.attempts == 0 => "",
+            (_, Outcome::Unknown, _) if self.0.is_cluster_change => {
+                "; the change may have been made: check the cluster's status"
+            }
+            (_, _, true) if self.0.is_cluster_change => "; the request may be retried",
+            // The server's detail says what was refused. A refused recovery may have recovered other groups.
+            _ if self.0.is_cluster_change => "",
             (Effect::Read, _, true) => "; the read may be retried",
             (Effect::Read, _, false) => "",
             (_, Outcome::NotCommitted, true) => "; the write did not happen and may be retried",

@@ -5,9 +5,9 @@ use std::time::Duration;
 use trandb_client::{Client, ClientBuilder, RetryPolicy};
 use trandb_common::ErrorCode;
 
-use crate::scripted::{Script, Step, found, problem, proxy_error, written};
+use crate::scripted::{Script, Step, found, problem, proxy_error, response, written};
 
-fn three(script: &Script) -> Client {
+pub(crate) fn three(script: &Script) -> Client {
     let names = ["http://a", "http://b", "http://c"];
     script.configure(|builder| names.iter().fold(builder, ClientBuilder::endpoint))
 }
@@ -147,4 +147,14 @@ async fn spread_requests_avoid_a_failed_endpoint_for_a_while() {
         tokio::time::sleep(Duration::from_secs(10)).await;
     }
     assert_eq!(script.order(), ["abbcbc", "abcab"].concat());
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_waits_only_for_the_election() {
+    let election = Duration::from_millis(270);
+    let held = Step::DelayedResponse(election, response(200, &["etag: \"e1-2\""], ""));
+    let script = Script::new([Step::NotSent, held]);
+    let start = tokio::time::Instant::now();
+    three(&script).put("k", "v").await.expect("at b");
+    assert!(start.elapsed() < election + Duration::from_millis(5));
 }

@@ -3,6 +3,7 @@
 //!
 //! The integration tests cover the real server.
 
+mod cluster;
 mod failover;
 mod leader_routing;
 mod listing;
@@ -15,6 +16,7 @@ mod retries;
 mod scenarios;
 mod scripted;
 mod sessions;
+mod stale;
 mod tcp_server;
 mod tower_transport;
 mod transactions;

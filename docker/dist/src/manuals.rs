@@ -8,6 +8,8 @@ use clap_mangen::Man;
 
 /// Writes one page for a program, and one for each of its subcommands.
 pub(crate) fn write_pages(program: Command, folder: &Path) -> io::Result<()> {
+    // The generator may be a debug build, which the pages must not mention.
+    let program = program.version(env!("CARGO_PKG_VERSION"));
     let mut program = program.disable_help_subcommand(true);
     program.build();
     write_page_tree(&program, folder)

@@ -1,6 +1,8 @@
 //! `trandb cluster reshard` on real nodes.
 
-use trandb_integration_tests::cluster::ProcessCluster;
+use std::process::Stdio;
+
+use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run_cli};
 
 use super::{availability::cluster_status, moments::cli, writers::BackgroundWriters};
 
@@ -52,7 +54,12 @@ async fn first_doubling_chooses_the_partitions() {
         assert!(cli(address, other, 3).contains("has the partitions `*/,w`"));
     }
     cluster.ensure_ready().await;
-    assert!(cli(address, "cluster status", 0).contains("partitions: */ w"));
+    // A restarted node can be ready before the next probe of its peers finds it.
+    eventually("the status shows no trouble", async || {
+        let status = run_cli(address, &["cluster", "status"], Stdio::null());
+        status.code == Some(0) && status.stdout.contains("partitions: */ w")
+    })
+    .await;
     writers.stop_and_verify(&cluster).await;
 }
 

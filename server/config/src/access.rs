@@ -37,7 +37,7 @@ pub struct AccessFlags {
     )]
     pub tls_key: Option<PathBuf>,
 
-    /// Admit only clients with a certificate of these authorities, in PEM
+    /// PEM file with certificate authorities. Each client must have a certificate that one of them has signed
     #[arg(
         long,
         env = "TRANDB_TLS_CLIENT_CA",
@@ -59,7 +59,8 @@ pub struct AccessFlags {
     )]
     pub peer_tls_key: Option<PathBuf>,
 
-    /// Authorities of the nodes, in PEM; without --peer-tls-name each of their certificates has full control of the cluster
+    /// PEM file with the certificate authorities of the nodes. Any certificate that they have signed gives full control
+    /// of the cluster, unless --peer-tls-name is set
     #[arg(
         long,
         env = "TRANDB_PEER_TLS_CA",
@@ -68,11 +69,12 @@ pub struct AccessFlags {
     )]
     pub peer_tls_ca: Option<PathBuf>,
 
-    /// Admit only nodes whose certificate is valid for this DNS name; for an authority that also signs others
+    /// Admit only nodes whose certificate is valid for this DNS name. Use this flag if the nodes' authority also signs
+    /// certificates for other purposes
     #[arg(long, env = "TRANDB_PEER_TLS_NAME", value_name = "NAME", requires = "peer_tls_cert", value_parser = dns_name)]
     pub peer_tls_name: Option<DnsName<'static>>,
 
-    /// Admit only requests with a token of this file; `trandb token new` writes its lines
+    /// Require a token that is listed in this file. `trandb token new` creates tokens and their entries
     #[arg(long, env = "TRANDB_TOKENS", value_name = "FILE")]
     pub tokens: Option<PathBuf>,
 
@@ -80,7 +82,7 @@ pub struct AccessFlags {
     #[arg(long, env = "TRANDB_CORS_ORIGIN", value_name = "ORIGINS", value_delimiter = ',', value_parser = origin)]
     pub cors_origin: Vec<String>,
 
-    /// Append refusals and administration to this file as JSON lines; - is standard output
+    /// Append refused requests and administrative actions to this file, as JSON lines. `-` means standard output
     #[arg(long, env = "TRANDB_AUDIT_LOG", value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 

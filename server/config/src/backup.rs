@@ -36,7 +36,8 @@ pub struct BackupFlags {
     )]
     pub keep: Option<NonZeroUsize>,
 
-    /// Also save every change, so that `trandb restore --at` can restore any moment of the last DURATION, such as 24h
+    /// Run a continuous backup, which saves every change. `trandb restore` can then restore any moment of the last
+    /// DURATION, such as 24h
     #[arg(long = "backup-follow", env = "TRANDB_BACKUP_FOLLOW", value_name = "DURATION", value_parser = interval, requires = "dir")]
     pub follow: Option<Duration>,
 }

@@ -16,8 +16,8 @@ use trandb_cluster::{cluster_map::NodeInfo, node::RecoveryMode};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Cluster")]
 pub struct ClusterFlags {
-    /// Join a cluster whose nodes listen for peers at these addresses, separated by commas; the
-    /// node's own address may be included
+    /// Run as a node of a cluster. Give the peer addresses of its nodes, separated by commas. The list may include this
+    /// node
     #[arg(
         long,
         env = "TRANDB_PEERS",
@@ -35,14 +35,14 @@ pub struct ClusterFlags {
     )]
     pub join: Vec<String>,
 
-    /// Number of nodes that bootstrap a new cluster, including this one; without it the node joins
-    /// an existing cluster
+    /// Create a new cluster once this many nodes, including this node, have found each other. Without this flag the
+    /// node joins an existing cluster
     #[arg(long, env = "TRANDB_BOOTSTRAP_EXPECT", value_name = "NUMBER",
         value_parser = clap::value_parser!(u8).range(1..=15))]
     pub bootstrap_expect: Option<u8>,
 
-    /// Number of replicas of each shard, if there are as many nodes; `trandb cluster replicas` changes it
-    /// after the bootstrap [default: the number of bootstrapping nodes, at least 3, at most 5]
+    /// Number of replicas of each shard in a new cluster. A node holds at most one replica of a shard. `trandb cluster
+    /// replicas` changes the number later [default: the number of bootstrapping nodes, at least 3, at most 5]
     #[arg(long, env = "TRANDB_REPLICAS", value_name = "NUMBER",
         value_parser = clap::value_parser!(u8).range(1..=i64::from(trandb_common::limits::REPLICAS_MAX)))]
     pub replicas: Option<u8>,
@@ -77,8 +77,8 @@ pub struct ClusterFlags {
 
     /// How to recover a shard that has permanently lost its majority
     ///
-    /// All nodes need the same value. Use the automatic modes only if no node is ever started under
-    /// the name of one that may still run.
+    /// All nodes need the same value. Use an automatic mode only if you always make sure that a node has stopped before
+    /// you start another node with its name.
     #[arg(long, env = "TRANDB_RECOVERY", value_name = "WHEN",
         value_parser = recovery_mode())]
     pub recovery: Option<RecoveryMode>,
@@ -90,9 +90,9 @@ pub struct ClusterFlags {
     #[arg(long, env = "TRANDB_READ_LEASE", value_parser = clap::builder::FalseyValueParser::new())]
     pub read_lease: bool,
 
-    /// Keep the cluster at its protocol version, so that the previous release can come back
+    /// Keep the cluster at its current protocol version, so that you can roll back to the previous release
     ///
-    /// The version rises once all nodes run a release with a later one, and none has this flag.
+    /// The cluster moves to a newer protocol version once all nodes support that version and no node has this flag.
     #[arg(long, env = "TRANDB_HOLD_VERSION", value_parser = clap::builder::FalseyValueParser::new())]
     pub hold_version: bool,
 }

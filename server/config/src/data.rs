@@ -21,7 +21,7 @@ pub struct DataFlags {
 /// When writes are synced to the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum FsyncPolicy {
-    /// Before they are answered: nothing that was answered is lost
+    /// Before each write is acknowledged: a crash loses no acknowledged write
     Always,
     /// Once a second: a crash of the machine loses the last second
     #[value(name = "everysec")]

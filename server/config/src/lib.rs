@@ -51,7 +51,7 @@ pub use self::{
 #[derive(Debug, Parser)]
 #[command(
     name = "trandb-server",
-    version,
+    version = env!("PROGRAM_VERSION"),
     about = "An in-memory key-value database over HTTP",
     long_about = "An in-memory key-value database over HTTP.\n\n\
         Without flags it listens on 127.0.0.1:8080 and keeps all data in the memory of this \
@@ -128,8 +128,8 @@ impl CommandLine {
 pub enum Command {
     /// Check whether the server is alive: exit code 0 if so, 1 otherwise
     ///
-    /// In a container it checks the container's server at its actual address. Elsewhere, and with
-    /// --listen, it checks the listen address.
+    /// In a container, the command finds the address of the container's server by itself. Outside a container, or if
+    /// --listen is given, the command checks the listen address.
     Healthcheck,
 }
 
@@ -147,12 +147,13 @@ pub struct Config {
     )]
     pub listen: SocketAddr,
 
-    /// Number of shards of a new database; a cluster keeps its own, and doubles them by `trandb cluster reshard` [default: 16; in a cluster 1, or enough to give each founder a replica]
+    /// Number of shards of a new database. An existing cluster ignores this flag: use `trandb cluster reshard`
+    /// [default: 16 for a single server; for a cluster 1, or enough to give each bootstrapping node a replica]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
     pub shards: Option<NonZeroU16>,
 
-    /// Pattern of a new database, such as 'tenant/*/': keys with the same matching prefix share a shard. Repeat the
-    /// flag, or separate the patterns by commas
+    /// For a new database: a pattern of key prefixes whose keys stay in one shard. For example, 'tenant/*/' keeps the
+    /// keys of each tenant together. Repeat the flag, or separate the patterns by commas
     #[arg(
         long,
         env = "TRANDB_PARTITION",
@@ -174,9 +175,11 @@ pub struct Config {
         value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub threads: Option<u16>,
 
-    /// Memory for keys and values, as a size (512MiB) or a percentage (75%) of the memory of the
-    /// control group or machine; at least 5MiB. Writes beyond it fail with 507. In a cluster a
-    /// percentage excludes 16MiB for the log of each shard, but at most a quarter
+    /// Memory for keys and values, at least 5MiB. Give a size (512MiB), or a percentage (75%) of the memory of the
+    /// control group or machine. Writes beyond the limit fail with status 507
+    ///
+    /// In a cluster, a limit that is given as a percentage is reduced by 16MiB per shard, for the Raft logs. The
+    /// reduction is at most a quarter of the limit.
     #[arg(
         long,
         env = "TRANDB_MEMORY_LIMIT",
@@ -185,40 +188,44 @@ pub struct Config {
     )]
     pub memory_limit: MemoryLimit,
 
-    /// Upper bound of the bytes of request and response bodies in flight; at least 7MiB. Requests
-    /// beyond it fail with 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
+    /// Memory for the bodies of requests and responses in progress, at least 7MiB. Requests beyond the limit fail with
+    /// status 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
     #[arg(long, env = "TRANDB_IN_FLIGHT_LIMIT", value_name = "SIZE", value_parser = size)]
     pub in_flight_limit: Option<ByteSize>,
 
-    /// Accepted host names (Host header) besides localhost and IP addresses, separated by commas; * accepts any
-    /// [default: any, but only localhost on a loopback address, which web pages could reach]
+    /// Host names to accept in the Host header, separated by commas; * accepts any name. IP addresses and localhost are
+    /// always accepted
+    ///
+    /// By default, a server on a loopback address accepts no other name, which protects it from web pages in a local
+    /// browser. A server on any other address accepts all names by default.
     #[arg(long, env = "TRANDB_ALLOWED_HOSTS", value_name = "NAMES", value_delimiter = ',',
         value_parser = host_name)]
     pub allowed_hosts: Vec<String>,
 
-    /// Upper bound of concurrent connections, if the limit of open files allows it. Further
-    /// connections are only served health checks, and 503 otherwise
+    /// Maximum number of concurrent connections. The limit of open files may lower this number. On further connections,
+    /// all requests except health checks fail with status 503
     #[arg(long, env = "TRANDB_CONNECTIONS_MAX", value_name = "NUMBER", default_value = "4096",
         value_parser = clap::value_parser!(u32).range(1..))]
     pub connections_max: u32,
 
-    /// Time for a client to send the head of a request, and the longest idle time of a connection;
-    /// longer than the idle timeout of clients and load balancers
+    /// Time limit for a client to send the headers of a request. Idle connections are also closed after this time, so
+    /// set it higher than the idle timeouts of your clients and load balancers
     #[arg(long, env = "TRANDB_HEADER_TIMEOUT", value_name = "DURATION", default_value = "75s",
         value_parser = timeout)]
     pub header_timeout: Duration,
 
-    /// Time for a client to send the next 16KiB of a body, or its end
+    /// Time limit for a client to send each 16KiB of a request body
     #[arg(long, env = "TRANDB_BODY_TIMEOUT", value_name = "DURATION", default_value = "30s",
         value_parser = timeout)]
     pub body_timeout: Duration,
 
-    /// Longest time without progress in sending a response
+    /// Close a connection if sending a response makes no progress for this long
     #[arg(long, env = "TRANDB_WRITE_TIMEOUT", value_name = "DURATION", default_value = "30s",
         value_parser = timeout)]
     pub write_timeout: Duration,
 
-    /// Time to keep serving after a signal with readiness at 503, so that load balancers notice
+    /// How long to keep serving after a shutdown signal. Meanwhile /readyz returns 503, so that load balancers stop
+    /// sending requests
     #[arg(long, env = "TRANDB_DRAIN_DELAY", value_name = "DURATION", default_value = "0s",
         value_parser = duration)]
     pub drain_delay: Duration,

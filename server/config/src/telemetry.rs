@@ -18,7 +18,8 @@ pub struct TelemetryFlags {
     #[arg(long, env = "TRANDB_SLOW_LOG", value_name = "DURATION", value_parser = duration)]
     pub slow_log: Option<Duration>,
 
-    /// Send traces to this collector by OTLP over HTTP, usually on port 4318; without a path, to /v1/traces
+    /// Send traces to this collector by OTLP over HTTP, usually on port 4318. If the URL has no path, /v1/traces is
+    /// used
     #[arg(long, env = "TRANDB_OTLP_ENDPOINT", value_name = "URL", value_parser = traces_url)]
     pub otlp_endpoint: Option<Url>,
 
@@ -27,7 +28,8 @@ pub struct TelemetryFlags {
         value_parser = header, hide_env_values = true, requires = "otlp_endpoint")]
     pub otlp_headers: Vec<(HeaderName, HeaderValue)>,
 
-    /// Traces per second of requests without a traceparent header; with one, the caller decides
+    /// How many requests without a traceparent header are traced per second. If a request has that header, the header
+    /// decides whether it is traced
     #[arg(
         long,
         env = "TRANDB_OTLP_RATE",

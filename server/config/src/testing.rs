@@ -11,8 +11,8 @@ use crate::faults::FaultRates;
 /// The settings for the tests of other programs.
 #[derive(Debug, Clone, Default, Args)]
 pub struct TestingFlags {
-    /// Start with the keys of this file, in the format of `trandb export`; for a single server without
-    /// --data-dir
+    /// Load the keys of this file at startup, in the format of `trandb export`. Only a single server without --data-dir
+    /// can load a file
     #[arg(long, env = "TRANDB_LOAD", value_name = "FILE")]
     pub load: Option<PathBuf>,
 
@@ -21,7 +21,7 @@ pub struct TestingFlags {
     #[arg(long, env = "TRANDB_TESTING", value_parser = FalseyValueParser::new())]
     pub testing: bool,
 
-    /// With --testing, let a share of all requests for keys fail, such as
+    /// With --testing, inject faults into a percentage of the requests for keys. Example:
     /// unknown=1%,conflict=5%,timeout=1%,cut=1%,503=1%,delay=10%:300ms,seed=7
     #[arg(long, env = "TRANDB_TESTING_FAULTS", value_name = "RATES")]
     pub testing_faults: Option<FaultRates>,

@@ -46,7 +46,7 @@ pub enum Error {
     #[error("{} is missing, or does not continue the file before it", .0.display())]
     Missing(PathBuf),
     /// The open segment was damaged while it was being written.
-    #[error("{} was damaged, and has lost its latest changes: start the follower again at once, and it fetches them anew", .0.display())]
+    #[error("{} was damaged, and has lost its latest changes: restart the continuous backup at once, so that it fetches them again", .0.display())]
     Cut(PathBuf),
     /// Another process writes the archive.
     #[error("another process follows into {}", .0.display())]

@@ -27,11 +27,12 @@ const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct Following {
-    /// Time between two lines about the lag
+    /// How often to print how far the copy is behind the database
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "1m")]
     report_every: Duration,
 
-    /// Keep the time that is reached as a metric in this file, for the textfile collector of Prometheus's node exporter
+    /// Write a metric to this file: the time up to which all changes are copied. The file is for the textfile collector
+    /// of Prometheus's node exporter
     #[arg(long, value_name = "FILE")]
     metrics_file: Option<PathBuf>,
 }

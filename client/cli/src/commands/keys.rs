@@ -17,7 +17,7 @@ use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 use super::{
     folders::{self, DELIMITERS},
     ranges,
-    snapshot::Moment,
+    reading::{Ages, Moment},
 };
 use crate::{
     context::Context,
@@ -25,7 +25,7 @@ use crate::{
     io::{
         escape,
         output::Output,
-        print::{as_json, entry_as_json, show},
+        print::{as_json, entry_fields, show},
         source::{Source, cannot_read},
     },
     options::times::parse_ttl,
@@ -37,7 +37,8 @@ pub(crate) struct Get {
     #[arg(group = "keys")]
     key: Option<Key>,
 
-    /// Print all keys with this prefix and their values, like get-many; each page of up to 1,000 keys is of one moment
+    /// Print all keys with this prefix and their values, in the format of get-many. The keys are read in pages of up to
+    /// 1,000, and two pages may show different moments
     #[arg(long, group = "keys", conflicts_with_all = ["raw", "output"])]
     prefix: Option<String>,
 
@@ -45,7 +46,7 @@ pub(crate) struct Get {
     #[arg(long, conflicts_with_all = ["json", "output"])]
     raw: bool,
 
-    /// Write the bytes to a file, which is replaced only when they are complete
+    /// Write the value to this file. An existing file is replaced only after the whole value is written
     #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
 
@@ -61,7 +62,8 @@ pub(crate) struct Get {
 pub(crate) struct Put {
     key: Key,
 
-    /// The value (`@FILE` is no file name here: see --file); after `--` it may begin with a dash
+    /// The value, taken literally: `@FILE` does not read a file, but --file does. Put `--` before a value that begins
+    /// with a dash
     #[arg(group = "source", allow_negative_numbers = true)]
     value: Option<OsString>,
 
@@ -77,15 +79,16 @@ pub(crate) struct Put {
     #[arg(long)]
     if_absent: bool,
 
-    /// Let the key expire after this time, such as 30, 90s or 2h; without it the key stays
+    /// Let the key expire after this time, such as 30, 90s or 2h. By default the key does not expire
     #[arg(long, value_name = "TIME", value_parser = parse_ttl)]
     ttl: Option<Ttl>,
 
-    /// Keep the key's expiry; --ttl is then for a key without one, and a key of a session needs --session
+    /// Keep the key's current expiry. --ttl then applies only if the key has no expiry. If the key belongs to a
+    /// session, you must give --session too
     #[arg(long)]
     keep_ttl: bool,
 
-    /// Let the end of this session delete the key: exit code 3 if it has ended
+    /// Delete the key when this session ends. The exit code is 3 if the session has already ended
     #[arg(long, value_name = "ID", conflicts_with = "ttl")]
     session: Option<SessionId>,
 
@@ -99,9 +102,10 @@ pub(crate) struct Put {
 
 #[derive(Debug, Args)]
 struct WriteId {
-    /// Send the write without an id: the server keeps no outcome, and a lost response ends in exit code 6
+    /// Send the write without an id, so that the server does not store its outcome. If the response is lost, the exit
+    /// code is 6
     ///
-    /// With an id a write is retried after a lost response, also at the next endpoint, and happens once.
+    /// By default a write has an id. It is then retried after a lost response, and the server applies it only once.
     #[arg(long)]
     no_id: bool,
 }
@@ -124,7 +128,7 @@ pub(crate) struct Delete {
     #[arg(long, conflicts_with = "key")]
     dry_run: bool,
 
-    /// Fail like get if the key had no value
+    /// Exit with code 1 if the key had no value
     #[arg(long, conflicts_with_all = ["prefix", "all", "if_version", "no_id"])]
     must_exist: bool,
 
@@ -142,7 +146,8 @@ pub(crate) struct List {
     #[command(flatten)]
     range: ranges::Range,
 
-    /// Print one line for all keys that agree up to the next / or : after the prefix; --json names it `folder`
+    /// Group keys into folders, which end at the first / or : after the prefix. For example, user/1 and user/2 are
+    /// printed as the one line user/. In JSON output the field is `folder`
     #[arg(long)]
     folders: bool,
 
@@ -150,7 +155,7 @@ pub(crate) struct List {
     #[arg(long, short)]
     reverse: bool,
 
-    /// Largest number of keys
+    /// Print at most this many keys
     #[arg(long, short = 'n', value_name = "COUNT",
           value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
@@ -159,7 +164,7 @@ pub(crate) struct List {
     #[arg(long, short)]
     long: bool,
 
-    /// Print keys unchanged, even on a terminal; only --json separates keys that contain newlines
+    /// Print keys without escaping, even on a terminal. If keys may contain newlines, use --json instead
     #[arg(long, conflicts_with = "json")]
     raw: bool,
 }
@@ -169,18 +174,25 @@ pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
         let prefix = get.prefix.as_deref().unwrap_or_default();
         return ranges::get(context, get.moment.list(context, prefix)).await;
     };
-    let Some((entry, ttl)) = read(context, key, get.moment).await? else {
+    let mut ages = Ages::default();
+    let found = match get.moment.stale(context) {
+        Some(reader) => ages.record(reader.get_with_ttl(key).await?),
+        None => read(context, key, get.moment).await?,
+    };
+    let Some((entry, ttl)) = found else {
+        ages.report(context)?;
         return Err(Failure::key_not_found(key));
     };
     let mut output = Output::open(get.output.as_deref())?;
     if context.json {
-        output.write(&entry_as_json(key, &entry, ttl)?)?;
+        output.write(&ages.json_line(&entry_fields(key, &entry, ttl))?)?;
     } else if output.is_terminal() && !get.raw {
         show(&mut output, &entry.value)?;
     } else {
         output.write(&entry.value)?;
     }
-    output.finish()
+    output.finish()?;
+    ages.report(context)
 }
 
 /// Reads a key. From a snapshot, the time to live is read only if it is printed.
@@ -310,16 +322,17 @@ pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> 
 
     let mut output = Output::stdout();
     let escaped = output.is_terminal() && !list.raw;
+    let mut ages = Ages::default();
     while left > 0 {
         let page = if list.folders {
-            pages.folder_page(&DELIMITERS).await?
+            pages.folder_page(&DELIMITERS, &mut ages).await?
         } else {
-            pages.page().await?
+            pages.page(&mut ages).await?
         };
         for (name, listed) in folders::rows(&page, list.reverse).into_iter().take(left) {
             output.write(&match (listed, context.json) {
-                (Some(listed), true) => as_json(listed)?,
-                (None, true) => as_json(&json!({ "folder": name }))?,
+                (Some(listed), true) => ages.json_line(listed)?,
+                (None, true) => ages.json_line(&json!({ "folder": name }))?,
                 (_, false) => row(name, listed, list.long, escaped).into_bytes(),
             })?;
             left -= 1;
@@ -327,7 +340,8 @@ pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> 
         let Some(next) = page.next else { break };
         pages = pages.after(next);
     }
-    output.finish()
+    output.finish()?;
+    ages.report(context)
 }
 
 fn row(name: &str, listed: Option<&KeyInfo>, long: bool, escaped: bool) -> String {

@@ -32,7 +32,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true, disable_help_subcommand = true)]
 pub(crate) struct Mirror {
-    /// URL or HOST:PORT of the target; several of one cluster are separated by commas
+    /// URL or HOST:PORT of the mirror. Separate several nodes of its cluster by commas
     #[arg(long, required = true, value_name = "URL", value_delimiter = ',')]
     to: Vec<String>,
     /// `to`, parsed.
@@ -41,19 +41,20 @@ pub(crate) struct Mirror {
     /// Mirror only the keys with this prefix
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Copy all keys again, and DELETE those of the prefix that only the target has
+    /// Copy all keys again. This DELETES the mirror's keys in the prefix that the source does not have
     #[arg(long)]
     start_over: bool,
-    /// With --start-over, if the target's keys may be the last copy: the code that the refusal has printed
+    /// Confirmation code. If the mirror may have the last copy of its keys, --start-over is refused and prints this
+    /// code
     #[arg(long, value_name = "CODE", requires = "start_over")]
     confirm: Option<String>,
-    /// File with the token for the target, which gets none of the source's credentials
+    /// File with the token for the mirror. The source's credentials are never sent to the mirror
     #[arg(long, value_name = "FILE")]
     to_token_file: Option<PathBuf>,
-    /// Like --ca-cert, for the target
+    /// Like --ca-cert, for the mirror
     #[arg(long, value_name = "FILE")]
     to_ca_cert: Option<PathBuf>,
-    /// Like --client-cert, for the target; the file contains the key too
+    /// Like --client-cert, for the mirror. The file must contain the private key too
     #[arg(long, value_name = "FILE")]
     to_client_cert: Option<PathBuf>,
     #[command(flatten)]
@@ -85,17 +86,23 @@ impl Mirror {
 
 #[derive(Debug, Subcommand)]
 enum MirrorCommand {
-    /// Print the moment that the mirror at --endpoint holds: exit code 0, 5 while it holds none, 4 if it has lost data
+    /// Print which moment of the source the mirror holds
+    ///
+    /// Give the mirror's address in --endpoint. The exit code is 5 while the mirror holds no consistent copy, and 4 if
+    /// the mirror has lost data.
     Status {
         #[command(flatten)]
         source: Source,
     },
-    /// Make the mirror at --endpoint a database of its own: mirroring ends, and its keys begin to expire
+    /// Turn the mirror into an independent database
+    ///
+    /// Give the mirror's address in --endpoint. Mirroring ends, and keys with a time to live begin to expire.
     Promote {
-        /// Accept a mirror whose keys are not those of one moment, or that may have lost data
+        /// Promote the mirror even if its copy is not consistent, or if it may have lost data
         #[arg(long, conflicts_with = "source")]
         yes: bool,
-        /// For a mirror that has lost its key trandb/mirror: start the expiry of its remaining keys
+        /// Promote a mirror that has lost its state, which is the key trandb/mirror. Its remaining keys with a time to
+        /// live begin to expire
         #[arg(long, conflicts_with = "source")]
         without_state: bool,
         #[command(flatten)]
@@ -117,7 +124,7 @@ struct Source {
     /// `addresses`, parsed.
     #[arg(skip)]
     endpoints: Vec<Endpoint>,
-    /// File with the token for the source, which gets none of the mirror's credentials
+    /// File with the token for the source. The mirror's credentials are never sent to the source
     #[arg(long = "source-token-file", value_name = "FILE", requires = "source")]
     its_token_file: Option<PathBuf>,
     /// Like --ca-cert, for the source

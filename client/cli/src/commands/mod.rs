@@ -15,6 +15,7 @@ pub(super) mod keys;
 pub(super) mod lock;
 pub(super) mod mirror;
 pub(super) mod ranges;
+mod reading;
 pub(super) mod server;
 pub(super) mod session;
 pub(super) mod shell;

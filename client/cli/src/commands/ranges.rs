@@ -1,12 +1,11 @@
 //! Commands for many keys: get-many, count, and the reading and deletion of a prefix.
 
 use clap::Args;
-use futures_util::TryStreamExt;
 use serde_json::json;
 use trandb_client::{Client, Entry, Key, KeyRange, List};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
-use super::snapshot::Moment;
+use super::reading::{Ages, Listing, Moment};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -14,7 +13,7 @@ use crate::{
         escape,
         interrupt::Interrupt,
         output::Output,
-        print::{as_json, entry_as_json, print},
+        print::{entry_fields, print},
         progress::format_key_count,
     },
 };
@@ -38,10 +37,10 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    pub(crate) fn select(&self, context: &Context) -> List {
+    pub(crate) fn select(&self, context: &Context) -> Listing {
         let list = self.moment.list(context, &self.prefix);
-        let list = self.start.iter().fold(list, List::start);
-        self.end.iter().fold(list, List::end)
+        let list = self.start.iter().fold(list, Listing::start);
+        self.end.iter().fold(list, Listing::end)
     }
 }
 
@@ -50,8 +49,8 @@ pub(crate) struct Count {
     #[command(flatten)]
     range: Range,
 
-    /// Count at one moment; exit code 5 if that fails because the keys keep changing
-    #[arg(long, conflicts_with = "snapshot")]
+    /// Count all keys at the same moment. The exit code is 5 if that fails because the keys keep changing
+    #[arg(long, conflicts_with_all = ["snapshot", "stale", "max_age"])]
     consistent: bool,
 }
 
@@ -66,56 +65,69 @@ pub(crate) struct GetMany {
 }
 
 pub(crate) async fn count(context: &Context, options: Count) -> Result<(), Failure> {
-    let list = options.range.select(context);
-    let counted = if options.consistent {
-        list.consistent()
-    } else {
-        list
-    }
-    .count()
-    .await?;
+    let mut ages = Ages::default();
+    let counted = match options.range.select(context) {
+        Listing::Ordinary(list) if options.consistent => list.consistent().count().await?,
+        Listing::Ordinary(list) => list.count().await?,
+        Listing::Stale(list) => ages.record(list.count().await?),
+    };
     if counted.consistent == Some(false) {
         let message = format!("the keys kept changing; there are about {}", counted.count);
         return Err(Failure::new(Exit::RetryLater, message));
     }
-    print(context, counted.count, &counted)
+    let mut output = Output::stdout();
+    output.write(&if context.json {
+        ages.json_line(&counted)?
+    } else {
+        format!("{}\n", counted.count).into_bytes()
+    })?;
+    output.finish()?;
+    ages.report(context)
 }
 
 pub(crate) async fn get_many(
     context: &Context,
     GetMany { keys, moment }: GetMany,
 ) -> Result<(), Failure> {
-    let entries = match moment.snapshot(context) {
-        Some(snapshot) => snapshot.get_many(&keys).await?,
-        None => context.client.get_many(&keys).await?,
+    let mut ages = Ages::default();
+    let entries = match (moment.stale(context), moment.snapshot(context)) {
+        (Some(reader), _) => ages.record(reader.get_many(&keys).await?),
+        (None, Some(snapshot)) => snapshot.get_many(&keys).await?,
+        (None, None) => context.client.get_many(&keys).await?,
     };
     let mut output = Output::stdout();
     for (key, entry) in keys.iter().zip(entries) {
         output.write(&match (entry, context.json) {
-            (Some(entry), true) => entry_as_json(key, &entry, None)?,
-            (None, true) => as_json(&json!({ "key": key, "version": null }))?,
+            (Some(entry), true) => ages.json_line(&entry_fields(key, &entry, None))?,
+            (None, true) => ages.json_line(&json!({ "key": key, "version": null }))?,
             (Some(entry), false) => row(key, &entry),
             (None, false) => format!("{}\n", escape::line(key.as_bytes())).into_bytes(),
         })?;
     }
-    output.finish()
+    output.finish()?;
+    ages.report(context)
 }
 
-pub(crate) async fn get(context: &Context, list: List) -> Result<(), Failure> {
-    let mut values = list.stream_values();
-    let mut output = Output::stdout();
-    while let Some(found) = values.try_next().await? {
-        let entry = Entry {
-            value: found.value(),
-            version: found.version,
-        };
-        output.write(&if context.json {
-            entry_as_json(&found.key, &entry, found.ttl)?
-        } else {
-            row(&found.key, &entry)
-        })?;
+pub(crate) async fn get(context: &Context, mut list: Listing) -> Result<(), Failure> {
+    let (mut output, mut ages) = (Output::stdout(), Ages::default());
+    loop {
+        let page = list.values(&mut ages).await?;
+        for found in page.values {
+            let entry = Entry {
+                value: found.value(),
+                version: found.version,
+            };
+            output.write(&if context.json {
+                ages.json_line(&entry_fields(&found.key, &entry, found.ttl))?
+            } else {
+                row(&found.key, &entry)
+            })?;
+        }
+        let Some(next) = page.next else { break };
+        list = list.after(next);
     }
-    output.finish()
+    output.finish()?;
+    ages.report(context)
 }
 
 fn row(key: &Key, entry: &Entry) -> Vec<u8> {

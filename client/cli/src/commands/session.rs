@@ -31,15 +31,16 @@ pub(crate) enum SessionCommand {
         #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "30s")]
         ttl: Ttl,
 
-        /// Keep the session in the shard of this partition, or of any key in it
+        /// Store the session in the same shard as this partition. Give the partition's prefix, or any key in the
+        /// partition
         #[arg(long, value_name = "PREFIX")]
         partition: Option<String>,
     },
-    /// Begin the time to live again: exit code 3 if the session has ended
+    /// Restart a session's time to live; the exit code is 3 if the session has ended
     Renew { id: SessionId },
     /// List the sessions of all clients, each with one of its keys; needs an admin token
     List,
-    /// End a session, and wait until its keys are deleted; one that has ended is no error
+    /// End a session, and wait until its keys are deleted; succeeds even if the session has already ended
     Close { id: SessionId },
 }
 

@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(crate) struct Slow {
-    /// Largest number of requests
+    /// Print at most this many requests
     #[arg(long, short = 'n', value_name = "COUNT", default_value = "20", value_parser = clap::value_parser!(u16).range(1..))]
     limit: u16,
 }

@@ -1,8 +1,8 @@
-//! The commands that open, list and close snapshots, and the option that reads from one.
+//! The commands that open, list and close snapshots.
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde_json::json;
-use trandb_client::{List, Snapshot, SnapshotId, Ttl};
+use trandb_client::{SnapshotId, Ttl};
 
 use super::cluster::print_rows;
 use crate::{
@@ -28,7 +28,8 @@ Exit code 4 of a read means that the snapshot has ended or is lost, or that the 
 pub(crate) enum SnapshotCommand {
     /// Open a snapshot, and print its id for --snapshot
     ///
-    /// --json adds `watch`, the id for `trandb watch --after` that continues from the snapshot's moment.
+    /// JSON output also has the field `watch`. Pass its value to `trandb watch --after` to see all changes since the
+    /// snapshot.
     Open {
         /// Prefix of the keys
         #[arg(default_value = "", hide_default_value = true)]
@@ -40,29 +41,8 @@ pub(crate) enum SnapshotCommand {
     },
     /// List the open snapshots of all clients, the oldest first; needs an admin token
     List,
-    /// End a snapshot, and free its memory; one that has ended is no error
+    /// End a snapshot and free its memory; succeeds even if the snapshot has already ended
     Close { id: SnapshotId },
-}
-
-/// The option `--snapshot` of reads.
-#[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Moment {
-    /// Read from this snapshot; without a prefix, all of its keys
-    #[arg(long, value_name = "ID")]
-    snapshot: Option<SnapshotId>,
-}
-
-impl Moment {
-    pub(crate) fn snapshot(self, context: &Context) -> Option<Snapshot> {
-        Some(context.client.snapshot_by_id(self.snapshot?))
-    }
-
-    pub(crate) fn list(self, context: &Context, prefix: &str) -> List {
-        match self.snapshot(context) {
-            Some(snapshot) => snapshot.list(prefix),
-            None => context.client.list(prefix),
-        }
-    }
 }
 
 pub(crate) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {

@@ -39,15 +39,15 @@ pub(crate) enum TokenCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct NewToken {
-    /// Name in the audit log; tokens of one name can use each other's sessions
+    /// The token's name in the audit log. Tokens with the same name can use each other's sessions
     #[arg(long, default_value = "unnamed")]
     name: String,
 
-    /// May read and list keys with this prefix; '' is all keys; may be repeated
+    /// Allow reading and listing the keys with this prefix. The prefix '' means all keys. The flag can be repeated
     #[arg(long, value_name = "PREFIX", value_parser = prefix)]
     read: Vec<String>,
 
-    /// May write and delete keys with this prefix, which does not include reading; may be repeated
+    /// Allow writing and deleting the keys with this prefix. This does not allow reading them. The flag can be repeated
     #[arg(long, value_name = "PREFIX", value_parser = prefix)]
     write: Vec<String>,
 
@@ -55,15 +55,16 @@ pub(crate) struct NewToken {
     #[arg(long, conflicts_with_all = ["read", "write"])]
     admin: bool,
 
-    /// Lifetime (90d) or end (2030-01-31 in UTC, 2030-01-31T12:00:00+01:00) [default: never]
+    /// When the token expires: after a duration (90d), on a date in UTC (2030-01-31), or at a time
+    /// (2030-01-31T12:00:00+01:00) [default: never]
     #[arg(long, value_name = "TIME", value_parser = expiry)]
     expires: Option<Expiry>,
 
-    /// Requests per second at each node; each 4 KiB of a body counts as one more [default: no limit]
+    /// Maximum requests per second at each node. Each 4 KiB of a body counts as one more request [default: no limit]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
 
-    /// Append the line to this file, and print only the token
+    /// Append the token's entry to this file of the server's tokens, and print only the token
     #[arg(long, value_name = "FILE")]
     append: Option<PathBuf>,
 }

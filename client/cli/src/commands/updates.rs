@@ -73,7 +73,8 @@ pub(crate) struct Append {
 pub(crate) struct TtlOptions {
     key: Key,
 
-    /// The new time, such as 30, 90s or 2h; without it the remaining seconds are printed, or `none`
+    /// The new time to live, such as 30, 90s or 2h. If you omit it, the command prints the remaining seconds, or `none`
+    /// for a key that does not expire
     #[arg(value_parser = parse_ttl)]
     time: Option<Ttl>,
 

@@ -21,14 +21,16 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "prefix")]
     key: Option<String>,
 
-    /// Begin after this id instead of now
+    /// Begin after this position instead of now. The id comes from --print-id or from the JSON output of an earlier
+    /// watch
     #[arg(long, value_name = "ID")]
     after: Option<String>,
 
-    /// Print the present keys first, as puts, then the line `synced`, then the changes after their moment
+    /// First print the existing keys as puts, then the line `synced`, and then all later changes
     ///
-    /// The line `reset` means that the present keys begin again after a failure: discard the earlier ones. With --json
-    /// each line has a `kind`: present, reset, synced or changes. --limit counts only the changes.
+    /// After a failure the watch may print the line `reset`, and then the existing keys again. Discard the keys that
+    /// came before `reset`. With --json, each line has a `kind`: present, reset, synced or changes. --limit counts only
+    /// the changes.
     #[arg(long, conflicts_with_all = ["after", "print_id"])]
     initial: bool,
 
@@ -36,7 +38,7 @@ pub(crate) struct Options {
     #[arg(long, short = 'n', value_name = "COUNT")]
     limit: Option<u64>,
 
-    /// Only print the id of the present, for a later --after
+    /// Print the id of the current position, and exit. Pass the id to --after to watch from that position
     #[arg(long, conflicts_with_all = ["after", "limit"])]
     print_id: bool,
 }

@@ -33,11 +33,7 @@ pub(crate) fn as_json(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
     json::to_line(value).map_err(|error| Failure::internal(&error))
 }
 
-pub(crate) fn entry_as_json(
-    key: &Key,
-    entry: &Entry,
-    ttl: Option<Ttl>,
-) -> Result<Vec<u8>, Failure> {
+pub(crate) fn entry_fields<'a>(key: &'a Key, entry: &'a Entry, ttl: Option<Ttl>) -> impl Serialize {
     #[derive(Serialize)]
     struct Shown<'a> {
         key: &'a Key,
@@ -48,14 +44,13 @@ pub(crate) fn entry_as_json(
         #[serde(flatten)]
         payload: Payload<'a>,
     }
-    let shown = Shown {
+    Shown {
         key,
         version: entry.version,
         size: entry.value.len(),
         ttl,
         payload: Payload::of(&entry.value),
-    };
-    as_json(&shown)
+    }
 }
 
 /// Prints text unchanged and escapes other values. A message on standard error tells that a value

@@ -8,7 +8,7 @@ const CONCURRENCY_MAX: i64 = 64;
 
 #[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct Concurrency {
-    /// Most concurrent requests, 1 to 64
+    /// Maximum number of concurrent requests, from 1 to 64
     #[arg(long = "concurrency", short = 'c', value_name = "COUNT", default_value = "32",
           value_parser = clap::value_parser!(u16).range(1..=CONCURRENCY_MAX))]
     pub(crate) requests: u16,

@@ -16,11 +16,12 @@ pub(crate) struct CredentialFlags {
     #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true)]
     token: Option<String>,
 
-    /// Read the token from a file; takes precedence over the variable of --token
+    /// Read the token from this file. The file takes precedence over a token in the environment
     #[arg(long, global = true, env = "TRANDB_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
 
-    /// Trust these authorities or self-signed certificates instead of the system's, in PEM
+    /// PEM file with the certificate authorities or self-signed certificates to trust. They replace the system's
+    /// authorities
     #[arg(long, global = true, env = "TRANDB_CA_CERT", value_name = "FILE")]
     ca_cert: Option<PathBuf>,
 
@@ -28,7 +29,7 @@ pub(crate) struct CredentialFlags {
     #[arg(long, global = true, env = "TRANDB_CLIENT_CERT", value_name = "FILE")]
     client_cert: Option<PathBuf>,
 
-    /// Private key of --client-cert, unless that file contains it
+    /// PEM file with the private key of --client-cert, if the certificate's file does not contain the key
     #[arg(long, global = true, env = "TRANDB_CLIENT_KEY", value_name = "FILE")]
     client_key: Option<PathBuf>,
 }

@@ -10,7 +10,7 @@ use super::{credentials::CredentialFlags, times::time_limit};
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of all commands")]
 pub(crate) struct Global {
-    /// URL or HOST:PORT of the server; with several, separated by commas, the next is used when one fails
+    /// URL or HOST:PORT of the server. Separate several servers by commas: if one fails, the next is tried
     ///
     /// HOST:PORT means https with --ca-cert or --client-cert, and http without them.
     #[arg(
@@ -27,7 +27,7 @@ pub(crate) struct Global {
     #[arg(skip)]
     pub(crate) endpoint: Vec<Endpoint>,
 
-    /// Longest time of each request, retries included
+    /// Time limit for each request, including its retries
     #[arg(
         long,
         global = true,
@@ -37,11 +37,11 @@ pub(crate) struct Global {
     )]
     pub(crate) timeout: Duration,
 
-    /// How often a request that certainly did not happen is retried, after growing delays
+    /// Maximum number of retries of a failed request. A request is retried only if that is safe
     #[arg(long, global = true, value_name = "COUNT", default_value = "5")]
     pub(crate) retries: u32,
 
-    /// Print results, and errors on standard error, as JSON: one object a line
+    /// Print results and errors as JSON, one object per line. Errors go to standard error
     #[arg(long, global = true)]
     pub(crate) json: bool,
 

@@ -6,9 +6,13 @@ use trandb_archive::Time;
 use trandb_client::Ttl;
 use trandb_common::InvalidTtl;
 
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text)
+        .map_err(|error| format!("{error}; a time looks like 500ms, 10s or 1m"))
+}
+
 pub(crate) fn time_limit(text: &str) -> Result<Duration, String> {
-    let limit = humantime::parse_duration(text)
-        .map_err(|error| format!("{error}; a time looks like 500ms, 10s or 1m"))?;
+    let limit = duration(text)?;
     if limit.is_zero() {
         return Err("the time must not be zero".to_owned());
     }

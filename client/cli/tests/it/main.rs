@@ -13,6 +13,7 @@ mod keys;
 mod output;
 mod run;
 mod shrink;
+mod stale;
 mod terminal;
 mod txn;
 mod usage;

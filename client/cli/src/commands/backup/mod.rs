@@ -44,10 +44,12 @@ pub(crate) struct Backup {
     /// File to write, or - for standard output
     #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "report_every", "metrics_file"])]
     file: Option<PathBuf>,
-    /// Keep a backup and all changes after it in this directory, for `trandb restore --at`
+    /// Run a continuous backup into this directory: save all keys, and then every change. `trandb restore` can restore
+    /// any saved moment
     #[arg(long, value_name = "DIRECTORY")]
     follow: Option<PathBuf>,
-    /// With --follow: how long each moment can be restored; older files are deleted, except before a gap
+    /// How far back a continuous backup can be restored. Older files are deleted. If the backup has missed changes, the
+    /// last files before that gap are kept longer
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "24h")]
     keep: Duration,
     #[command(flatten)]
@@ -58,9 +60,9 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Check that a backup is complete and undamaged: exit code 0 or 4
+    /// Check that a backup is complete and undamaged; the exit code is 4 if it is not
     Verify {
-        /// File to read, - for standard input, or the directory of --follow
+        /// Backup file, `-` for standard input, or the directory of a continuous backup
         file: PathBuf,
     },
 }

@@ -20,13 +20,14 @@ use crate::{
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// File to read, - for standard input, or the directory of `trandb backup --follow`
+    /// Backup file, `-` for standard input, or the directory of a continuous backup
     file: PathBuf,
-    /// The moment to restore from a directory: 2030-01-31T12:00:00Z, with another offset, or '5m ago' [default: its
-    /// last]
+    /// The moment to restore from a continuous backup, such as 2030-01-31T12:00:00Z, 2030-01-31T13:00:00+01:00 or '5m
+    /// ago' [default: the last saved moment]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<Time>,
-    /// With --at, if the database's clock was set back: 1 for the first moment at which it has shown that time
+    /// If the database's clock was set back, the time of --at may have occurred more than once. Give 1 for its first
+    /// occurrence, 2 for the second, and so on
     #[arg(long, value_name = "N", requires = "at")]
     occurrence: Option<NonZeroUsize>,
     /// Continue an interrupted restore of the same backup and moment

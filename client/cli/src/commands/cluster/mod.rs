@@ -8,7 +8,7 @@ pub(crate) mod shrink;
 
 use std::collections::BTreeMap;
 
-use clap::Args;
+use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use comfy_table::{CellAlignment, Table, presets};
 use trandb_client::cluster::{
     ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
@@ -35,15 +35,27 @@ pub(crate) struct Transfer {
     /// The new leader's name
     to: String,
 
-    /// The shard; without it the group of the cluster map
+    /// The shard that gets the new leader [default: the group `members`, which stores the cluster's configuration]
     #[arg(long, value_name = "NUMBER")]
     shard: Option<u16>,
 }
 
 #[derive(Debug, Args)]
+#[command(group = ArgGroup::new("preference").required(true))]
+pub(crate) struct LeaderZone {
+    /// The zone, as its nodes name it in `trandb-server --zone`
+    #[arg(group = "preference", value_parser = NonEmptyStringValueParser::new())]
+    zone: Option<String>,
+
+    /// Remove the preference, so that leaders are spread over all zones
+    #[arg(long, group = "preference")]
+    none: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Names of the dead members that were not started again, or the numbers that an earlier
-    /// attempt named
+    /// Names of the dead members that were not started again. If an earlier attempt asked for node numbers, give those
+    /// numbers
     #[arg(value_name = "DEAD")]
     dead: Vec<String>,
 
@@ -181,6 +193,24 @@ pub(crate) async fn transfer(context: &Context, transfer: &Transfer) -> Result<(
     done(context, &format!("{} leads {group}", escape::message(to)))
 }
 
+/// Sets or removes the preferred zone for leaders.
+pub(crate) async fn set_leader_zone(
+    context: &Context,
+    options: &LeaderZone,
+) -> Result<(), Failure> {
+    let zone = options.zone.as_deref();
+    context.client.set_leader_zone(zone).await?;
+    let text = zone.map_or_else(
+        || "no zone is preferred for leaders".to_owned(),
+        describe_leader_zone,
+    );
+    done(context, &text)
+}
+
+fn describe_leader_zone(zone: &str) -> String {
+    format!("preferred zone for leaders: {}", escape::message(zone))
+}
+
 /// Recovers groups without a majority. Requires `--yes`, since data may be lost.
 pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), Failure> {
     let Recover {
@@ -304,16 +334,17 @@ fn summary(overview: &ClusterOverview) -> String {
         .iter()
         .filter(|group| !group.ready || needs_silent_node(group, status))
         .count();
-    let health = match trouble {
-        0 if overview.problems.is_empty() => "all of them well".to_owned(),
-        0 => "with PROBLEMS".to_owned(),
-        _ => format!("{trouble} of them NOT WELL"),
-    };
     let away = status
         .members
         .iter()
         .filter(|member| !is_up(member))
         .count();
+    let health = match trouble {
+        0 if !overview.problems.is_empty() => "with PROBLEMS".to_owned(),
+        0 if away > 0 => "each group still has a leader".to_owned(),
+        0 => "all of them well".to_owned(),
+        _ => format!("{trouble} of them NOT WELL"),
+    };
     let away = match away {
         0 => String::new(),
         _ => format!(" ({away} NOT UP)"),
@@ -325,8 +356,14 @@ fn summary(overview: &ClusterOverview) -> String {
         [] => String::new(),
         patterns => format!("\npartitions: {}", escape::message(&patterns.join(" "))),
     };
+    let zone = overview
+        .leader_zone
+        .as_deref()
+        .map_or_else(String::new, |zone| {
+            format!("\n{}", describe_leader_zone(zone))
+        });
     format!(
-        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{partitions}{resharding}",
+        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{zone}{partitions}{resharding}",
         escape::message(cluster),
         status.members.len(),
         status.groups.len(),
@@ -584,6 +621,20 @@ shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
         assert!(summary(&status).contains("1 members, 0 groups, with PROBLEMS"));
         assert!(members_table(&status).contains("n2         2  REMOVED, SILENT"));
         assert_eq!(problems(&status), "\nn2: it is down. Start it.\n");
+    }
+
+    #[test]
+    fn summary_does_not_call_all_well_while_members_are_down() {
+        let mut status = in_trouble();
+        status.report.status.groups.truncate(1);
+        assert!(summary(&status).contains("(2 NOT UP), 1 groups, each group still has a leader"));
+    }
+
+    #[test]
+    fn leader_zone_is_shown() {
+        let mut status = in_trouble();
+        status.leader_zone = Some("east".to_owned());
+        assert!(summary(&status).ends_with("\npreferred zone for leaders: east"));
     }
 
     #[test]

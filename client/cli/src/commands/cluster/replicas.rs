@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct Replicas {
-    /// The new number, from 1 to 9
+    /// The new number of replicas, from 1 to 9
     #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(REPLICAS_MAX)))]
     count: u8,
 

@@ -24,12 +24,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct Reshard {
-    /// The new number: the present one times 2, 4, 8 and so on, up to 1024
+    /// The new number of shards: the current number times 2, 4, 8 and so on, up to 1024
     #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
     count: u16,
 
-    /// Keep the keys with the same matching prefix in one shard, such as 'tenant/*/'. Repeat the flag, or separate the
-    /// patterns by commas. Only the first doubling of a single shard can choose them
+    /// Pattern of key prefixes whose keys stay in one shard. For example, 'tenant/*/' keeps the keys of each tenant
+    /// together. Repeat the flag, or separate the patterns by commas. You can choose patterns only while the cluster
+    /// has a single shard
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     partition: Vec<String>,
 
@@ -37,7 +38,7 @@ pub(crate) struct Reshard {
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "1h")]
     wait: Duration,
 
-    /// Exit as soon as the change is decided
+    /// Exit as soon as the cluster has accepted the change, without waiting for the shards to split
     #[arg(long, conflicts_with = "wait")]
     detach: bool,
 }

@@ -47,11 +47,11 @@ pub(crate) struct Export {
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
 
-    /// Read from this snapshot, which stays open, instead of a new one
+    /// Read from this existing snapshot, and leave it open. By default the export opens its own snapshot
     #[arg(long, value_name = "ID", conflicts_with = "requests")]
     snapshot: Option<SnapshotId>,
 
-    /// Read key by key, with --concurrency requests at a time: slower, and not of one moment
+    /// Read key by key, with --concurrency requests at a time. This is slower, and the keys may show different moments
     #[arg(long, conflicts_with = "snapshot")]
     no_snapshot: bool,
 

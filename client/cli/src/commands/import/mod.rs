@@ -62,7 +62,7 @@ pub(crate) struct Import {
     #[arg(long, short, value_name = "FILE")]
     input: Option<PathBuf>,
 
-    /// Skip and count keys that have a value
+    /// Do not overwrite existing keys, and report how many were skipped
     #[arg(long)]
     if_absent: bool,
 

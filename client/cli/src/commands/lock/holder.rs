@@ -34,19 +34,20 @@ const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(super) struct Terms {
-    /// Others may take over this long after the last renewal
+    /// The lock expires this long after its last renewal. Another client can then take the lock
     #[arg(long, value_name = "TIME", value_parser = parse_ttl, default_value = "10s")]
     ttl: Ttl,
 
-    /// Wait at most this long for another holder, instead of without a limit
+    /// Wait at most this long for the lock to become free [default: no limit]
     #[arg(long, value_name = "TIME", value_parser = time_limit)]
     wait: Option<Duration>,
 
-    /// Do not wait for another holder
+    /// Exit with code 3 at once if another client holds the lock
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
 
-    /// Time between SIGTERM and SIGKILL for a command that must end; at most a third of --ttl while renewals fail
+    /// When the command must be stopped, wait this long between SIGTERM and SIGKILL. If the lock cannot be renewed, the
+    /// wait is at most a third of --ttl
     #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "2s", requires = "command")]
     kill_after: Duration,
 }

@@ -26,15 +26,15 @@ use crate::{
 };
 
 pub(crate) const LOCK_HELP: &str = "\
-The lock is the key NAME. It excludes the locks of all client libraries. It is renewed while the
+The lock is the key NAME. The client libraries respect the same lock. The lock is renewed while the
 command runs, and released when the command ends. The exit code is that of the command, or 3 if the
-lock was not acquired. Before the lock can expire, the command and its children are ended, and the
-exit code is 10. They are also ended if `trandb` is killed.
+lock was not acquired. If renewals fail, the command and its children are ended before the lock can
+expire, and the exit code is 10. They are also ended if `trandb` is killed.
 
 Signals and the terminal reach the command. A job that is stopped, as by Ctrl-Z, keeps its lock.
 
-A command can outlive its lock if the machine pauses or the key is deleted. Its environment has what
-a resource needs to refuse it then:
+A command can outlive its lock if the machine pauses or the key is deleted. The command gets two
+environment variables, with which a resource can refuse the writes of a former holder:
   TRANDB_LOCK_VERSION     for the line `check NAME $TRANDB_LOCK_VERSION` of `trandb txn`
   TRANDB_FENCING_TOKEN    a number that is greater than that of every earlier holder
 

@@ -41,17 +41,17 @@ A script has one operation a line:
     check KEY equals VALUE
     check KEY at-least NUMBER
     check KEY at-most NUMBER
-                         nothing happens unless the value is so; no value counts as the number 0
+                         nothing happens unless the comparison holds; a missing number counts as 0
     check-prefix PREFIX empty
     check-prefix PREFIX at-most COUNT
-                         nothing happens if more keys have the prefix before the writes
+                         nothing happens if too many keys have the prefix before the writes
     check-session ID     nothing happens unless the session is alive
     get KEY              print the value that the key has just before the writes
     get-prefix PREFIX    likewise, for all keys with the prefix, at most 10,000
     put KEY VALUE        write a value
     put KEY @FILE        write the bytes of a file
     put KEY VALUE session ID
-                         let the end of the session delete the key; also for add, max and append
+                         delete the key when the session ends; also for add, max and append
     put-keep-ttl KEY VALUE
                          like put, but the key keeps its expiry
     delete KEY           delete a key; it need not have a value
@@ -69,12 +69,12 @@ A word with spaces, quotes or a leading # or @ needs double quotes, as a JSON st
 Text that begins with { is JSON instead, the body of POST /transactions:
     {\"checks\":[{\"key\":\"a\",\"version\":null}],\"writes\":[{\"op\":\"put\",\"key\":\"a\",\"text\":\"1\"}]}
 
-All checks and gets see the values before the writes, so write them first. The check of a value is
-refused if it follows an add, max or append of its key.
+All checks and gets see the values before the writes, so put them first in the script. The check of
+a value is refused if it follows an add, max or append of its key.
 
 A key may have one check of its version, one get, and one write. Exit code 3 means that a check
-failed, 6 that the outcome is unknown: send the same transaction again under the printed id. Ctrl-C
-aborts the transaction, unless it has committed.";
+failed. Exit code 6 means that the outcome is unknown: send the same transaction again with the
+printed id. Ctrl-C aborts the transaction, unless it has committed.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
@@ -82,7 +82,7 @@ pub(crate) struct Txn {
     #[arg(long, short, value_name = "FILE")]
     input: Option<PathBuf>,
 
-    /// The transaction's id, a UUID: a transaction sent again under its id runs once
+    /// The transaction's id, a UUID. If you send a transaction again with the same id, it is applied only once
     #[arg(long, value_name = "ID")]
     id: Option<TransactionId>,
 }

@@ -36,9 +36,11 @@ use crate::{
 };
 
 pub(crate) const AFTER_HELP: &str = "\
-Exit code 0 means no anomaly, 1 an anomaly, 2 no verdict: the run could not start or finish, or the
-command of --while failed. Ctrl-C ends the load early, judges it and cleans up; without an anomaly
-the exit code is then 130. No request is retried, so --retries has no effect.
+Exit code 0 means that no anomaly was found, and exit code 1 reports an anomaly. Exit code 2 means
+that the run could not start or finish, or that the command of --while failed.
+
+Ctrl-C ends the load early. The history is still checked, and the keys are removed. The exit code is
+then 130, unless an anomaly was found. No request is retried, so --retries has no effect.
 
 Examples:
   trandb verify                              a minute against all nodes of the cluster
@@ -63,7 +65,7 @@ pub(crate) struct Options {
           value_parser = clap::value_parser!(u8).range(1..=64))]
     clients: u8,
 
-    /// Most operations per second of all clients together, 1 to 10000
+    /// Maximum operations per second of all clients together, from 1 to 10000
     #[arg(long, value_name = "COUNT", default_value = "2000",
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
@@ -72,15 +74,16 @@ pub(crate) struct Options {
     #[arg(long, short, alias = "workloads", value_name = "NAMES", value_delimiter = ',', value_parser = workload_parser())]
     workload: Vec<WorkloadKind>,
 
-    /// Prefix of all keys; it must hold no other keys
+    /// Prefix of the test's keys. No other key may have this prefix
     #[arg(long, default_value = "verify/", value_parser = NonEmptyStringValueParser::new())]
     prefix: String,
 
-    /// Run this shell command after a third of the duration; the load lasts another third after it
+    /// Run this shell command under load, for example to restart a node. The load runs for a third of the duration
+    /// before the command starts, and for another third after it ends
     #[arg(long = "while", value_name = "COMMAND")]
     fault: Option<String>,
 
-    /// The system at --endpoint; for etcd and Redis name each node there
+    /// The kind of database to test. For etcd and Redis, --endpoint must list every node
     #[arg(long, value_enum, default_value_t = System::Trandb)]
     system: System,
 

@@ -11,9 +11,9 @@ use trandb_checker::{
 
 const AFTER_HELP: &str = "\
 Exit codes:
-    0  legal
-    1  illegal
-    2  unknown (a limit was reached or nothing was checked), unusable history, invalid arguments
+    0  the history is legal: a correct database could have produced it
+    1  the history is illegal
+    2  no verdict: a limit was reached, nothing was checked, or the history or an argument is invalid
 
 docs/reference/histories.md describes the formats and models.
 
@@ -25,7 +25,7 @@ Examples:
 /// Checks whether a correct database could have produced a recorded history
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 #[derive(Debug, Parser)]
-#[command(name = "trandb-check", version, after_help = AFTER_HELP, max_term_width = 100)]
+#[command(name = "trandb-check", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP, max_term_width = 100)]
 pub(crate) struct Arguments {
     /// History file, optionally gzipped; standard input if missing or `-`
     pub(crate) file: Option<PathBuf>,
@@ -39,9 +39,9 @@ pub(crate) struct Arguments {
     /// strict-serializable]
     #[arg(long, value_enum)]
     pub(crate) consistency: Option<ConsistencyName>,
-    /// Initial value of registers, as EDN: `nil`, `0`, `"a"`. If it is nil, a nil read means that
-    /// there was no value; otherwise its result is unknown [default: nil; for kv: `""` with
-    /// porcupine]
+    /// Initial value of registers, as EDN: `nil`, `0`, `"a"`. If the initial value is nil, a read of nil means that the
+    /// register had no value. Otherwise a read of nil means that the read's result is unknown [default: nil, but `""`
+    /// for the model kv in the format porcupine]
     #[arg(long, value_name = "VALUE", value_parser = Value::from_edn, allow_hyphen_values = true)]
     pub(crate) initial: Option<Value>,
     /// Stop with "unknown" after this time
@@ -50,18 +50,18 @@ pub(crate) struct Arguments {
     /// Stop with "unknown" when the search needs about this much memory: 500MB, 2GiB
     #[arg(long, value_name = "BYTES")]
     pub(crate) memory_limit: Option<ByteSize>,
-    /// Check while reading, in memory independent of the history's length; illegal histories are
-    /// explained in less detail (linearizable models)
+    /// Check the history while reading it, so that memory use does not grow with its length. Illegal histories are
+    /// explained in less detail. Only for models that check linearizability
     #[arg(long, conflicts_with = "memory_limit")]
     pub(crate) stream: bool,
     /// Print one JSON object
     #[arg(long)]
     pub(crate) json: bool,
-    /// Write a picture of an illegal history to this file [default: FILE.html beside the history;
-    /// none for standard input and pipes]
+    /// If the history is illegal, write an HTML diagram to this file. By default the diagram is FILE.html beside the
+    /// history. A history from standard input or a pipe gets no diagram by default
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// Write no picture
+    /// Do not write an HTML diagram
     #[arg(long, conflicts_with = "html")]
     pub(crate) no_html: bool,
     /// Expected total of all accounts (bank) [default: the total of the first read]
