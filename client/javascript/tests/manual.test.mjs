@@ -1,10 +1,13 @@
 // The programs of the manual, taken from its pages.
 
 import assert from "node:assert/strict";
+import { readdir } from "node:fs/promises";
+import { join } from "node:path";
 import { test } from "node:test";
 import { key, UnmetConditionError } from "trandb";
-import { codeBlocks, collect, eventually, putAll, runModule, start, textOf, times } from "./support.mjs";
+import { codeBlocks, collect, eventually, putAll, ROOT, runModule, start, textOf, times } from "./support.mjs";
 
+const RECIPES = "docs/building/recipes";
 const FAULTS = "unknown=8%,cut=8%,delay=10%:10ms,seed=3";
 
 function load(code) {
@@ -12,7 +15,9 @@ function load(code) {
   return import(`data:text/javascript,${encodeURIComponent(resolved)}`);
 }
 
-const modules = await Promise.all((await codeBlocks("docs/building/javascript-recipes.md")).map(load));
+const pages = await readdir(join(ROOT, RECIPES));
+const programs = await Promise.all(pages.map((page) => codeBlocks(join(RECIPES, page))));
+const modules = await Promise.all(programs.flat().map(load));
 const recipes = Object.assign({}, ...modules);
 
 async function faulty(t) {

@@ -9,13 +9,13 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
-from support import FAULTS, PATIENT, TIMEOUT, code_blocks, eventually, in_parallel
+from support import FAULTS, PATIENT, ROOT, TIMEOUT, code_blocks, eventually, in_parallel
 
 import trandb
 from trandb import Write
 from trandb.testing import TestServer
 
-RECIPES = "\n".join(code_blocks("docs/building/python-recipes.md"))
+RECIPES = "\n".join(block for page in sorted(ROOT.glob("docs/building/recipes/*.md")) for block in code_blocks(page))
 *MANUAL, MANUAL_TESTS = code_blocks("docs/building/python.md")
 names = {}
 exec(RECIPES, names)
@@ -44,15 +44,18 @@ def values(db, prefix):
     return {entry.key.removeprefix(prefix): entry.text for entry in db.entries(prefix)}
 
 
-def test_a_day_has_three_bookings(db):
+@pytest.mark.parametrize("book", [recipes.book, recipes.book_at_once])
+def test_a_day_has_three_bookings(db, book):
     for day in "abc":
-        booked = in_parallel(lambda guest, day=day: recipes.book(db, day, guest), "123456")
+        booked = in_parallel(lambda guest, day=day: book(db, day, guest), "123456")
         assert sum(booked) == db.count(f"booking/{day}/") == 3
 
 
 def test_transfers_end_with_the_money(db):
     db.put("ada", "100")
     moved = in_parallel(lambda _: sum(recipes.transfer(db, "ada", "bob", 3) for _ in range(10)), range(4))
+    with pytest.raises(ValueError, match="positive"):
+        recipes.transfer(db, "ada", "bob", -1)
     assert sum(moved) == 33 and values(db, "") == {"ada": "1", "bob": "99"}
 
 

@@ -7,7 +7,7 @@ use trandb_client::{Change, ChangeOp, Client, Error, Key, WatchEventKind};
 /// The last put of each key, with its version and value.
 pub type Cache = BTreeMap<Key, Change>;
 
-/// Keeps `cache` equal to the keys under `config/`. Its readers never see a part of a transaction.
+/// Keeps `cache` equal to the keys under `config/`. Its readers never see half of a transaction.
 pub async fn follow(client: &Client, cache: &watch::Sender<Cache>) -> Result<(), Error> {
     let mut events = client.watch("config/").initial().await?;
     let mut present = Cache::new();

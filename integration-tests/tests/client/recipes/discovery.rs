@@ -3,7 +3,7 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 use trandb_client::{Client, Error, RangeEntry};
 
-/// Lists `address` while `serve` runs. Returns `None` if the session may have expired first.
+/// Publishes `address` while `serve` runs. Returns `None` if the session may have expired first.
 pub async fn register<T>(
     client: &Client,
     address: &str,

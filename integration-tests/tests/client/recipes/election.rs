@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use trandb_client::{Client, Error, Leadership};
 
-/// Waits for the leadership, and counts a round each minute until it is lost.
+/// Waits for the leadership, and counts rounds for as long as this process leads.
 pub async fn run(client: &Client, name: &str) -> Result<(), Error> {
     let session = client.open_session(Duration::from_secs(10)).await?;
     let leadership = client.election("leader").campaign(&session, name).await?;

@@ -7,7 +7,7 @@ pub struct User {
     pub city: String,
 }
 
-/// Stores `user`, and moves it to its city in the index.
+/// Stores `user`, and updates the index of cities.
 pub async fn save_user(client: &Client, id: i64, user: &User) -> Result<(), Error> {
     client
         .transaction(|tx| async move {
@@ -20,7 +20,7 @@ pub async fn save_user(client: &Client, id: i64, user: &User) -> Result<(), Erro
         .await
 }
 
-/// Returns the ids of the users in `city`, in their order.
+/// Returns the ids of the users in `city`, in ascending order.
 pub async fn users_in(client: &Client, city: &str) -> Result<Vec<i64>, Error> {
     let mut rows = client.list(key!("user-by-city", city)).stream();
     let mut ids = Vec::new();

@@ -1,8 +1,9 @@
-//! The programs of `docs/building/recipes.md`, with rival clients.
+//! The programs of `docs/building/recipes/`, with rival clients.
 
-#![allow(unreachable_pub, reason = "the page shows the files as they are")]
+#![allow(unreachable_pub, reason = "the pages show the files as they are")]
 
 mod booking;
+mod booking_at_once;
 mod cache;
 mod discovery;
 mod election;
@@ -41,7 +42,14 @@ use super::{
     snapshots::put_all,
 };
 
-const PAGE: &str = include_str!("../../../../docs/building/recipes.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/building/recipes/bookings.md"),
+    include_str!("../../../../docs/building/recipes/payments.md"),
+    include_str!("../../../../docs/building/recipes/indexes.md"),
+    include_str!("../../../../docs/building/recipes/queues.md"),
+    include_str!("../../../../docs/building/recipes/coordination.md"),
+    include_str!("../../../../docs/building/recipes/reading.md"),
+);
 const RIVALS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// Holds back the first commit of each rival until all rivals have read.
@@ -89,21 +97,22 @@ async fn successes(
 }
 
 fn blocks(language: &str) -> Vec<&'static str> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+    let blocks = PAGES.split("```").skip(1).step_by(2);
     blocks
         .filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n'))
         .collect()
 }
 
 #[test]
-fn page_shows_the_tested_programs() {
+fn pages_show_the_tested_programs() {
     let programs = [
-        include_str!("phantom.rs"),
         include_str!("booking.rs"),
+        include_str!("booking_at_once.rs"),
+        include_str!("phantom.rs"),
         include_str!("transfer.rs"),
+        include_str!("payment.rs"),
         include_str!("unique_index.rs"),
         include_str!("index.rs"),
-        include_str!("payment.rs"),
         include_str!("queue.rs"),
         include_str!("redelivery.rs"),
         include_str!("election.rs"),
@@ -128,6 +137,15 @@ async fn range_read_keeps_the_limit() {
     let (server, client) = with_keys(&["booking/mon/x", "booking/tue/y"]).await;
     let (rivals, _) = race(&server);
     let booked = RIVALS.map(|guest| booking::book(&rivals, "mon", guest));
+    assert_eq!(successes(booked).await, 2);
+    assert_eq!(contents(&client, "booking/mon/").await.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn count_condition_keeps_the_limit() {
+    let (server, client) = with_keys(&["booking/mon/x", "booking/tue/y"]).await;
+    let (rivals, _) = race(&server);
+    let booked = RIVALS.map(|guest| booking_at_once::book_at_once(&rivals, "mon", guest));
     assert_eq!(successes(booked).await, 2);
     assert_eq!(contents(&client, "booking/mon/").await.len(), 3);
 }

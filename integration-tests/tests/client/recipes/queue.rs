@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use trandb_client::{Client, Error, KeyRange};
 
-/// Appends a job. The leading zeros make the order of the keys that of the numbers.
+/// Appends a job. The leading zeros make the keys sort in numeric order.
 pub async fn append(client: &Client, job: &str) -> Result<(), Error> {
     let number = client.add("jobs-appended", 1).await?;
     let key = format!("job/{number:020}");

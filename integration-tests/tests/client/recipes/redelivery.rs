@@ -31,7 +31,7 @@ async fn pop(client: &Client, session: &Session) -> Result<Claimed, Error> {
 }
 
 async fn claim_first(client: &Client, session: &Session) -> Result<Option<Claimed>, Error> {
-    // The claims are read first, since a finished job is deleted before its claim.
+    // Read the claims first. Otherwise a job that finishes between the reads would look unclaimed.
     let claims = client.list(key!("queue", "claim")).stream();
     let claims: Vec<_> = claims
         .map_ok(|row| row.key.to_string())
