@@ -181,6 +181,7 @@ fn building_commands_print_what_they_say() {
         "sessions",
         "command",
         "modelling",
+        "stale-reads",
     ] {
         let examples = examples(&read_page(&format!("docs/building/{page}.md")));
         assert!(examples.len() > 2, "{examples:?}");

@@ -1,4 +1,4 @@
-# The manual is docs/operating/cloud.md.
+# The manual is docs/operating/kubernetes.md.
 
 # Required: the image that docker/Dockerfile builds, with a tag or digest, in a registry of yours.
 image: ""
