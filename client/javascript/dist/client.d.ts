@@ -5,6 +5,7 @@ import { Lock, type LockOptions } from "./lock.js";
 import { Session, type SessionOptions } from "./session.js";
 import { type ClientOptions } from "./settings.js";
 import { Snapshot, type SnapshotOptions } from "./snapshot.js";
+import { type StaleOptions, StaleReader } from "./stale.js";
 import { Transaction, type TransactionOptions } from "./transaction.js";
 import { Watch, type WatchOptions } from "./watch.js";
 import { Writer } from "./writer.js";
@@ -42,6 +43,8 @@ export declare class Client extends Writer {
     snapshot(prefix?: string, options?: SnapshotOptions, ...rest: never[]): Promise<Snapshot>;
     /** Returns the snapshot that has this id, for example in another process. It sends nothing. */
     snapshotById(id: string, ...rest: never[]): Snapshot;
+    /** Returns a read-only view whose reads need no majority, and may miss recent writes. It sends nothing. */
+    stale(options?: StaleOptions, ...rest: never[]): StaleReader;
     /** Opens a session, and renews it in the background until it is closed. */
     session(options?: SessionOptions, ...rest: never[]): Promise<Session>;
     /** Returns the session that has this id, for example in another process. It sends nothing, and does not renew it. */

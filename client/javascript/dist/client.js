@@ -9,6 +9,7 @@ import { closedError, Sender, toQuery } from "./sender.js";
 import { openSession, Session } from "./session.js";
 import { toSettings } from "./settings.js";
 import { openSnapshot, Snapshot } from "./snapshot.js";
+import { StaleReader } from "./stale.js";
 import { Transaction } from "./transaction.js";
 import { createTransport } from "./transport_choice.js";
 import { Watch } from "./watch.js";
@@ -23,6 +24,7 @@ _computedKey = Symbol.asyncDispose;
 export class Client extends Writer {
   #context;
   #committer;
+  /** Stale reads must not queue behind calls that wait for a majority, or avoid a node that lacks a majority. */ #staleSender;
   #closing = new AbortController();
   #closed;
   /**
@@ -43,6 +45,7 @@ export class Client extends Writer {
       cleanups: new Set()
     };
     this.#committer = committer;
+    this.#staleSender = new Sender(settings, sender.transport);
   }
   /**
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
@@ -93,6 +96,10 @@ export class Client extends Writer {
   /** Returns the snapshot that has this id, for example in another process. It sends nothing. */ snapshotById(id, ...rest) {
     checkNoMore(rest);
     return new Snapshot(this.#context, id);
+  }
+  /** Returns a read-only view whose reads need no majority, and may miss recent writes. It sends nothing. */ stale(options = {}, ...rest) {
+    checkNoMore(rest);
+    return new StaleReader(this.#staleSender, options);
   }
   /** Opens a session, and renews it in the background until it is closed. */ async session(options = {}, ...rest) {
     checkNoMore(rest);
@@ -157,7 +164,10 @@ export class Client extends Writer {
     await Promise.allSettled([
       ...cleanups
     ].map((cleanup)=>cleanup()));
-    await sender.drain();
+    await Promise.all([
+      sender.drain(),
+      this.#staleSender.drain()
+    ]);
     await this.#committer.close();
     sender.transport.close();
   }

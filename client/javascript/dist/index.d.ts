@@ -19,6 +19,7 @@ export type { ConsistencyOptions, FolderPage, IterationOptions, KeyPage, PageOpt
 export type { Session, SessionOptions } from "./session.js";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.js";
 export type { Snapshot, SnapshotOptions } from "./snapshot.js";
+export type { Stale, StaleOptions, StaleReader } from "./stale.js";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.js";
 export { key, type KeyPart, parseKey } from "./tuple_key.js";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.js";

@@ -33,10 +33,13 @@ export interface FolderPage extends KeyPage {
     /** The prefixes of the other keys, each up to its first delimiter. */
     readonly folders: string[];
 }
+/** The part of a sender that reads use. */
+export type ReadSender = Pick<Sender, "send">;
+export declare const PAGE_FIELDS: string[];
 /** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */
 export declare abstract class Reader {
     #private;
-    protected constructor(sender: Sender, snapshot?: string);
+    protected constructor(sender: ReadSender, snapshot?: string);
     /** Returns the entry of `key`, or `null` if it has no value. */
     get(key: string, options?: CallOptions, ...rest: never[]): Promise<Entry | null>;
     /** Returns the bytes of `key`, or `null` if it has no value. */
@@ -63,3 +66,7 @@ export declare abstract class Reader {
     /** Counts the keys of a range. */
     count(range?: Selection, options?: ConsistencyOptions, ...rest: never[]): Promise<number>;
 }
+/** Reads any number of keys by `GET /values`, in as many requests as their length needs. */
+export declare function readInBatches(sender: ReadSender, keys: Iterable<string>, options?: CallOptions, snapshot?: string): Promise<(Entry | null)[]>;
+/** Yields the items of successive pages. */
+export declare function iterate<T>(options: IterationOptions, readPage: (options: PageOptions) => Promise<[T[], string | null]>): AsyncGenerator<T, void, undefined>;

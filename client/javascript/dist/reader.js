@@ -1,14 +1,16 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkCount, checkFields, checkKey, checkNoMore, checkPrefix, keyPath, signalOf } from "./arguments.js";
-import { Entry } from "./entry.js";
+import { checkCount, checkFields, checkKey, checkNoMore, checkPrefix, keyPath, signalOf, toKeys } from "./arguments.js";
+import { Entry, entryOfRow } from "./entry.js";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.js";
 import { fromJson } from "./json.js";
 import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
 import { Failure, readJson, readVersion } from "./response.js";
 import { toQuery } from "./sender.js";
+/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */ const TARGET_BYTES_MAX = 7 * 1024;
+const KEYS_MAX = 1024;
 const DELIMITERS_MAX = 8;
 const LIST_LIMIT_MAX = 1000;
-const PAGE_FIELDS = [
+export const PAGE_FIELDS = [
   "after",
   "reverse",
   "limit",
@@ -163,11 +165,44 @@ const PAGE_FIELDS = [
     return body;
   }
 }
+/** Reads any number of keys by `GET /values`, in as many requests as their length needs. */ export async function readInBatches(sender, keys, options, snapshot) {
+  const signal = signalOf(options);
+  const all = toKeys(keys);
+  const distinct = [
+    ...new Set(all)
+  ];
+  const found = new Map();
+  while(found.size < distinct.length){
+    let path = `/values${toQuery({
+      snapshot
+    })}`;
+    const batch = [];
+    for (const key of distinct.slice(found.size, found.size + KEYS_MAX)){
+      const parameter = `${path.includes("?") ? "&" : "?"}key=${encodeURIComponent(key)}`;
+      if (path.length + parameter.length > TARGET_BYTES_MAX) break;
+      path += parameter;
+      batch.push(key);
+    }
+    const read = (response)=>{
+      const { values } = readJson(response);
+      if (batch.some((key, index)=>values[index].key !== key)) throw Failure.invalid("has other keys");
+      return values.map(entryOfRow);
+    };
+    const entries = await sender.send({
+      method: "GET",
+      path,
+      signal,
+      read
+    });
+    batch.forEach((key, index)=>found.set(key, entries[index]));
+  }
+  return all.map((key)=>found.get(key) ?? null);
+}
 function readTtl(response) {
   const ttl = response.header("ttl");
   return ttl === undefined ? undefined : Number(ttl);
 }
-async function* iterate(options, readPage) {
+/** Yields the items of successive pages. */ export async function* iterate(options, readPage) {
   checkFields(options, [
     ...PAGE_FIELDS,
     "pageSize"

@@ -10,6 +10,8 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
     readonly signal?: AbortSignal;
     /** The moment of the first copy of a write. It limits the retries. */
     readonly firstSent?: Moment;
+    /** Receives the response of each attempt, whatever its status. */
+    readonly onResponse?: (response: HttpResponse) => void;
     /** Reads a successful response. */
     readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }

@@ -100,8 +100,10 @@ const RETRY_AFTER_MS_MAX = 5000;
         wasSlow
       };
       if (!isTransient || signal?.aborted) return failed;
-      if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();
-      if (!blamesEndpoint || untried-- <= 0) {
+      // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
+      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
+      if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) + Math.min(retryAfterMs, RETRY_AFTER_MS_MAX);
         if (retry++ >= retries || now() + delayMs >= deadline) return failed;
@@ -164,6 +166,7 @@ const RETRY_AFTER_MS_MAX = 5000;
 }
 /** Rejects only if no response arrives. */ async function interpret(call, pending, endpoint) {
   const response = await pending;
+  call.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, call.method);
     return blameProxy(call, failure) ?? failure;

@@ -1,7 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type CallOptions } from "./arguments.js";
 import type { Context } from "./context.js";
-import { type Entry } from "./entry.js";
+import type { Entry } from "./entry.js";
 import { Reader } from "./reader.js";
 import { Watch, type WatchOptions } from "./watch.js";
 /** The options of a new snapshot. */

@@ -1,13 +1,10 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
-import { checkFields, checkHandle, checkPrefix, signalOf, toKeys, toTtl } from "./arguments.js";
-import { entryOfRow } from "./entry.js";
+import { checkFields, checkHandle, checkPrefix, signalOf, toTtl } from "./arguments.js";
 import { InvalidArgumentError } from "./errors.js";
-import { Reader } from "./reader.js";
-import { Failure, readJson, readNothing } from "./response.js";
+import { Reader, readInBatches } from "./reader.js";
+import { readJson, readNothing } from "./response.js";
 import { Watch } from "./watch.js";
-/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */ const TARGET_BYTES_MAX = 7 * 1024;
-const KEYS_MAX = 1024;
 _computedKey = Symbol.asyncDispose;
 /**
  * The keys of a prefix at one moment, for any number of reads. Writers never wait for its readers.
@@ -27,35 +24,7 @@ export class Snapshot extends Reader {
     this.#prefix = prefix;
   }
   /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */ async getMany(keys, options) {
-    const signal = signalOf(options);
-    const all = toKeys(keys);
-    const distinct = [
-      ...new Set(all)
-    ];
-    const found = new Map();
-    while(found.size < distinct.length){
-      let path = `/values?snapshot=${this.id}`;
-      const batch = [];
-      for (const key of distinct.slice(found.size, found.size + KEYS_MAX)){
-        const parameter = `&key=${encodeURIComponent(key)}`;
-        if (path.length + parameter.length > TARGET_BYTES_MAX) break;
-        path += parameter;
-        batch.push(key);
-      }
-      const read = (response)=>{
-        const { values } = readJson(response);
-        if (batch.some((key, index)=>values[index].key !== key)) throw Failure.invalid("has other keys");
-        return values.map(entryOfRow);
-      };
-      const entries = await this.#context.sender.send({
-        method: "GET",
-        path,
-        signal,
-        read
-      });
-      batch.forEach((key, index)=>found.set(key, entries[index]));
-    }
-    return all.map((key)=>found.get(key) ?? null);
+    return await readInBatches(this.#context.sender, keys, options, this.id);
   }
   /** Watches the snapshot's prefix from exactly its moment. */ async watch(options = {}) {
     checkFields(options, [

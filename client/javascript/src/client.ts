@@ -8,6 +8,7 @@ import { closedError, Sender, toQuery } from "./sender.ts";
 import { openSession, Session, type SessionOptions } from "./session.ts";
 import { type ClientOptions, toSettings } from "./settings.ts";
 import { openSnapshot, Snapshot, type SnapshotOptions } from "./snapshot.ts";
+import { type StaleOptions, StaleReader } from "./stale.ts";
 import { Transaction, type TransactionOptions } from "./transaction.ts";
 import { createTransport } from "./transport_choice.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
@@ -22,6 +23,8 @@ import { Writer } from "./writer.ts";
 export class Client extends Writer {
   readonly #context: Context;
   readonly #committer: Committer;
+  /** Stale reads must not queue behind calls that wait for a majority, or avoid a node that lacks a majority. */
+  readonly #staleSender: Sender;
   readonly #closing = new AbortController();
   #closed: Promise<void> | undefined;
 
@@ -38,6 +41,7 @@ export class Client extends Writer {
     super(sender, committer);
     this.#context = { client: this, sender, closing: this.#closing.signal, cleanups: new Set() };
     this.#committer = committer;
+    this.#staleSender = new Sender(settings, sender.transport);
   }
 
   /**
@@ -94,6 +98,12 @@ export class Client extends Writer {
   snapshotById(id: string, ...rest: never[]): Snapshot {
     checkNoMore(rest);
     return new Snapshot(this.#context, id);
+  }
+
+  /** Returns a read-only view whose reads need no majority, and may miss recent writes. It sends nothing. */
+  stale(options: StaleOptions = {}, ...rest: never[]): StaleReader {
+    checkNoMore(rest);
+    return new StaleReader(this.#staleSender, options);
   }
 
   /** Opens a session, and renews it in the background until it is closed. */
@@ -172,7 +182,7 @@ export class Client extends Writer {
     const { sender, cleanups } = this.#context;
     this.#closing.abort(closedError());
     await Promise.allSettled([...cleanups].map((cleanup) => cleanup()));
-    await sender.drain();
+    await Promise.all([sender.drain(), this.#staleSender.drain()]);
     await this.#committer.close();
     sender.transport.close();
   }

@@ -31,6 +31,7 @@ export type { ConsistencyOptions, FolderPage, IterationOptions, KeyPage, PageOpt
 export type { Session, SessionOptions } from "./session.ts";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.ts";
 export type { Snapshot, SnapshotOptions } from "./snapshot.ts";
+export type { Stale, StaleOptions, StaleReader } from "./stale.ts";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.ts";
 export { key, type KeyPart, parseKey } from "./tuple_key.ts";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.ts";

@@ -7,8 +7,9 @@ import {
   checkPrefix,
   keyPath,
   signalOf,
+  toKeys,
 } from "./arguments.ts";
-import { Entry, type KeyInfo } from "./entry.ts";
+import { Entry, entryOfRow, type KeyInfo, type Row } from "./entry.ts";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.ts";
 import { fromJson } from "./json.ts";
 import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
@@ -51,16 +52,22 @@ export interface FolderPage extends KeyPage {
   readonly folders: string[];
 }
 
+/** The part of a sender that reads use. */
+export type ReadSender = Pick<Sender, "send">;
+
+/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */
+const TARGET_BYTES_MAX = 7 * 1024;
+const KEYS_MAX = 1024;
 const DELIMITERS_MAX = 8;
 const LIST_LIMIT_MAX = 1000;
-const PAGE_FIELDS = ["after", "reverse", "limit", "signal"];
+export const PAGE_FIELDS = ["after", "reverse", "limit", "signal"];
 
 /** The reads that a client and a snapshot share. Keys come in the byte order of their UTF-8. */
 export abstract class Reader {
-  readonly #sender: Sender;
+  readonly #sender: ReadSender;
   readonly #snapshot: string | undefined;
 
-  protected constructor(sender: Sender, snapshot?: string) {
+  protected constructor(sender: ReadSender, snapshot?: string) {
     this.#sender = sender;
     this.#snapshot = snapshot;
   }
@@ -210,12 +217,44 @@ export abstract class Reader {
   }
 }
 
+/** Reads any number of keys by `GET /values`, in as many requests as their length needs. */
+export async function readInBatches(
+  sender: ReadSender,
+  keys: Iterable<string>,
+  options?: CallOptions,
+  snapshot?: string,
+): Promise<(Entry | null)[]> {
+  const signal = signalOf(options);
+  const all = toKeys(keys);
+  const distinct = [...new Set(all)];
+  const found = new Map<string, Entry | null>();
+  while (found.size < distinct.length) {
+    let path = `/values${toQuery({ snapshot })}`;
+    const batch: string[] = [];
+    for (const key of distinct.slice(found.size, found.size + KEYS_MAX)) {
+      const parameter = `${path.includes("?") ? "&" : "?"}key=${encodeURIComponent(key)}`;
+      if (path.length + parameter.length > TARGET_BYTES_MAX) break;
+      path += parameter;
+      batch.push(key);
+    }
+    const read = (response: HttpResponse) => {
+      const { values } = readJson<{ values: Row[] }>(response);
+      if (batch.some((key, index) => values[index].key !== key)) throw Failure.invalid("has other keys");
+      return values.map(entryOfRow);
+    };
+    const entries = await sender.send({ method: "GET", path, signal, read });
+    batch.forEach((key, index) => found.set(key, entries[index]));
+  }
+  return all.map((key) => found.get(key) ?? null);
+}
+
 function readTtl(response: HttpResponse): number | undefined {
   const ttl = response.header("ttl");
   return ttl === undefined ? undefined : Number(ttl);
 }
 
-async function* iterate<T>(
+/** Yields the items of successive pages. */
+export async function* iterate<T>(
   options: IterationOptions,
   readPage: (options: PageOptions) => Promise<[T[], string | null]>,
 ): AsyncGenerator<T, void, undefined> {

@@ -21,6 +21,8 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
   readonly signal?: AbortSignal;
   /** The moment of the first copy of a write. It limits the retries. */
   readonly firstSent?: Moment;
+  /** Receives the response of each attempt, whatever its status. */
+  readonly onResponse?: (response: HttpResponse) => void;
   /** Reads a successful response. */
   readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
@@ -130,8 +132,10 @@ export class Sender {
         (attempts > 1 ? ` (after ${attempts} attempts)` : "");
       const failed = { failure: outcome, message, isOpen, wasSlow };
       if (!isTransient || signal?.aborted) return failed;
-      if (blamesEndpoint && tried.push(endpoint) === settings.endpoints.length) tried.shift();
-      if (!blamesEndpoint || untried-- <= 0) {
+      // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
+      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
+      if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) +
           Math.min(retryAfterMs, RETRY_AFTER_MS_MAX);
@@ -193,6 +197,7 @@ async function interpret<T>(
   endpoint: string,
 ): Promise<Success<T> | Failure> {
   const response = await pending;
+  call.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, call.method);
     return blameProxy(call, failure) ?? failure;

@@ -1,10 +1,9 @@
-import { type CallOptions, checkFields, checkHandle, checkPrefix, signalOf, toKeys, toTtl } from "./arguments.ts";
+import { type CallOptions, checkFields, checkHandle, checkPrefix, signalOf, toTtl } from "./arguments.ts";
 import type { Context } from "./context.ts";
-import { type Entry, entryOfRow, type Row } from "./entry.ts";
+import type { Entry } from "./entry.ts";
 import { InvalidArgumentError } from "./errors.ts";
-import { Reader } from "./reader.ts";
-import { Failure, readJson, readNothing } from "./response.ts";
-import type { HttpResponse } from "./transport.ts";
+import { Reader, readInBatches } from "./reader.ts";
+import { readJson, readNothing } from "./response.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 
 /** The options of a new snapshot. */
@@ -12,10 +11,6 @@ export interface SnapshotOptions extends CallOptions {
   /** The seconds until it ends: 60 by default, at most a day. */
   readonly ttl?: number;
 }
-
-/** The longest path and query of a read. Many proxies refuse more than 8 KiB. */
-const TARGET_BYTES_MAX = 7 * 1024;
-const KEYS_MAX = 1024;
 
 /**
  * The keys of a prefix at one moment, for any number of reads. Writers never wait for its readers.
@@ -41,28 +36,7 @@ export class Snapshot extends Reader {
 
   /** Returns the entries of any number of keys, in their order. A key without a value yields `null`. */
   async getMany(keys: Iterable<string>, options?: CallOptions): Promise<(Entry | null)[]> {
-    const signal = signalOf(options);
-    const all = toKeys(keys);
-    const distinct = [...new Set(all)];
-    const found = new Map<string, Entry | null>();
-    while (found.size < distinct.length) {
-      let path = `/values?snapshot=${this.id}`;
-      const batch: string[] = [];
-      for (const key of distinct.slice(found.size, found.size + KEYS_MAX)) {
-        const parameter = `&key=${encodeURIComponent(key)}`;
-        if (path.length + parameter.length > TARGET_BYTES_MAX) break;
-        path += parameter;
-        batch.push(key);
-      }
-      const read = (response: HttpResponse) => {
-        const { values } = readJson<{ values: Row[] }>(response);
-        if (batch.some((key, index) => values[index].key !== key)) throw Failure.invalid("has other keys");
-        return values.map(entryOfRow);
-      };
-      const entries = await this.#context.sender.send({ method: "GET", path, signal, read });
-      batch.forEach((key, index) => found.set(key, entries[index]));
-    }
-    return all.map((key) => found.get(key) ?? null);
+    return await readInBatches(this.#context.sender, keys, options, this.id);
   }
 
   /** Watches the snapshot's prefix from exactly its moment. */

@@ -8,6 +8,7 @@ import {
   listen,
   loseResponse,
   open,
+  problem,
   refusingEndpoint,
   start,
   suspender,
@@ -30,6 +31,18 @@ test("a write happens once under each fault", async (t) => {
   assert.equal(await server.connect({ attemptTimeoutMs: 1000 }).add("n"), ++sum);
   server.inject("cut");
   assert.equal(await textOf(server.client, "n"), String(sum));
+});
+
+test("a write fails over without a delay", async (t) => {
+  const { url } = await start(t);
+  const closing = await listen(t, createServer((socket) => socket.on("data", () => socket.destroy())));
+  const [options, requests] = intercept((_, send) =>
+    requests.length === 1 ? problem(504, "outcome_unknown", { outcome: "unknown" }) : send()
+  );
+  // Only a retry has a delay, and this client has no retries.
+  const client = open(t, [...await times(2, () => refusingEndpoint(t)), closing, url], { ...options, retries: 0 });
+  assert.equal(await client.add("n"), 1n);
+  assert.deepEqual(requests.map(({ body }) => body.id), Array(4).fill(requests[0].body.id));
 });
 
 test("rivals count exactly under rates of faults", async (t) => {

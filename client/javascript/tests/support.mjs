@@ -1,7 +1,7 @@
 // Servers, proxies and other means of the tests.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { connect, createServer } from "node:net";
@@ -114,6 +114,31 @@ export async function refusingEndpoint(t) {
   return `127.0.0.1:${socket.localPort}`;
 }
 
+/** Starts three nodes in memory, and returns the `endpoint` and the function `kill` of each. */
+export async function startCluster(t) {
+  // A server can share a port that only a connected socket holds.
+  const [endpoints, peers] = await times(2, () => times(3, () => refusingEndpoint(t)));
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("TRANDB_")));
+  return await times(3, async (index) => {
+    const endpoint = endpoints[index];
+    const flags = ["--name", `n${index}`, "--listen", endpoint, "--peer-listen", peers[index], "--shards", "2"];
+    flags.push("--peers", peers.join(), "--bootstrap-expect", "3");
+    const node = spawn(process.env.TRANDB_SERVER, flags, { env, stdio: "ignore" });
+    const exit = once(node, "exit");
+    const kill = async () => {
+      node.kill("SIGKILL");
+      await exit;
+    };
+    t.after(kill);
+    await eventually(() => isReady(endpoint));
+    return { endpoint, kill };
+  });
+}
+
+export function isReady(endpoint) {
+  return fetch(`http://${endpoint}/readyz`).then(({ ok }) => ok, () => false);
+}
+
 /** Starts a TCP proxy to a server. While it is down, it breaks all connections. */
 export async function startProxy(t, url) {
   const sockets = new Set();
@@ -146,6 +171,12 @@ export function intercept(handle = (_, send) => send()) {
     return Promise.resolve(handle(request, (changes) => globalThis.fetch(url, { ...init, ...changes })));
   };
   return [{ fetch, mayResend: false }, requests];
+}
+
+/** Returns an error response of the server. */
+export function problem(status, code, fields, headers) {
+  const body = { status, code, detail: "", outcome: "not_committed", retryable: status >= 500, ...fields };
+  return Response.json(body, { status, headers: { "content-type": "application/problem+json", ...headers } });
 }
 
 /** Lets a request reach the server, and loses its response. */

@@ -106,6 +106,12 @@ def is_acknowledgement(request):
     return b'"acknowledged"' in request.content or b'"receipts"' in request.content
 
 
+def problem(status, code, headers=None, **fields):
+    """Returns an error response of the server."""
+    body = {"status": status, "code": code, "outcome": "not_committed", "retryable": status >= 500, **fields}
+    return httpx.Response(status, headers={"Content-Type": "application/problem+json", **(headers or {})}, json=body)
+
+
 async def refuse(request, forward):
     raise httpx.ConnectError("refused by the test")
 

@@ -209,7 +209,7 @@ def test_the_server_describes_itself(db):
 
 
 @pytest.mark.parametrize(
-    "name", ["Client", "Election", "Lock", "Session", "Snapshot", "Stream", "Transaction", "Watch"]
+    "name", ["Client", "Election", "Lock", "Session", "Snapshot", "StaleReader", "Stream", "Transaction", "Watch"]
 )
 def test_both_clients_have_the_same_calls(name):
     def calls(kind):

@@ -8,7 +8,17 @@ from contextlib import suppress
 
 import httpx
 import pytest
-from support import PATIENT, TIMEOUT, Network, eventually, in_parallel, is_acknowledgement, lose_response, refuse
+from support import (
+    PATIENT,
+    TIMEOUT,
+    Network,
+    eventually,
+    in_parallel,
+    is_acknowledgement,
+    lose_response,
+    problem,
+    refuse,
+)
 
 import trandb
 from trandb import Check, Range, Write
@@ -28,6 +38,20 @@ def test_a_write_happens_once(server, db, fault):
     server.inject(fault)
     assert db.put("k", "", if_absent=True) == db.get("k").version
     assert not server._faults and db.get("n").text == "10"
+
+
+@pytest.mark.parametrize("loss", [refuse, lose_response])
+def test_a_write_fails_over_without_a_delay(server, loss):
+    async def lose_leader(request, forward):
+        if len(network.requests) == 1:
+            return problem(504, "outcome_unknown", outcome="unknown")
+        return await (loss(request, forward) if len(network.requests) == 2 else forward(request))
+
+    network = Network(lose_leader)
+    # Only a retry has a delay, and this client has no retries.
+    with trandb.Client([server.url] * 3, **ONCE, transport=network) as db:
+        assert db.add("n") == 1
+    assert network.ids() == network.ids()[:1] * 3
 
 
 def test_a_silent_server_is_asked_again(server):

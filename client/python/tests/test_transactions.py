@@ -4,7 +4,7 @@ from contextvars import ContextVar
 
 import httpx
 import pytest
-from support import PATIENT, Network
+from support import PATIENT, Network, problem
 
 import trandb
 from trandb import Check, Range, Read, Write
@@ -110,6 +110,23 @@ def test_an_unmet_condition_is_final(db, holds, fails, read):
     with pytest.raises(trandb.UnmetConditionError):
         db.transaction(lambda tx: run(tx, fails))
     assert len(runs) == 2 and db.get("done").text == "1"
+
+
+@pytest.mark.parametrize("check", [Check.exists("gone"), Check.version("n", None), Check.equals("n", "4")])
+def test_an_unmet_condition_names_its_key(db, check):
+    db.put("n", "5")
+    with pytest.raises(trandb.UnmetConditionError, match=f"key '{check._row['key']}'") as raised:
+        db.transaction(lambda tx: tx.require(check))
+    assert [failed.key for failed in raised.value.failed] == [check._row["key"]]
+
+
+def test_a_conflict_names_at_most_three_checks(server):
+    async def conflict(request, forward):
+        return problem(409, "conflict", failed=[{"prefix": ""}, *({"key": key} for key in "aabcd")])
+
+    with server.client(transport=Network(conflict)) as db, pytest.raises(trandb.ConflictError) as raised:
+        db.commit(checks=[Check.exists("a")])
+    assert "(prefix '', key 'a', key 'b' and 2 more)" in str(raised.value)
 
 
 def test_a_condition_from_a_stale_read_is_not_final(server, rival):

@@ -1,6 +1,6 @@
 """The client of TranDB: `Client` blocks, and `AsyncClient` is for asyncio."""
 
-from ._blocking import Client, Election, Lock, Session, Snapshot, Stream, Transaction, Watch
+from ._blocking import Client, Election, Lock, Session, Snapshot, StaleReader, Stream, Transaction, Watch
 from ._client import AsyncClient
 from ._election import AsyncElection
 from ._lock import AsyncLock
@@ -10,6 +10,7 @@ from ._results import Committed, Entry, FolderPage, KeyInfo, KeyPage, Outcome, P
 from ._session import AsyncSession
 from ._settings import Retries
 from ._snapshot import AsyncSnapshot
+from ._stale import AsyncStaleReader, Stale
 from ._stream import AsyncStream
 from ._transaction import AsyncTransaction
 from ._tuple_keys import key, parse_key
@@ -40,6 +41,7 @@ __all__ = [
     "AsyncLock",
     "AsyncSession",
     "AsyncSnapshot",
+    "AsyncStaleReader",
     "AsyncStream",
     "AsyncTransaction",
     "AsyncWatch",
@@ -73,6 +75,8 @@ __all__ = [
     "SessionEndedError",
     "Snapshot",
     "SnapshotGoneError",
+    "Stale",
+    "StaleReader",
     "Stream",
     "Transaction",
     "UnavailableError",

@@ -29,6 +29,7 @@ from ._settings import FilePath, Retries
 from ._sharing import WeakGroup
 from ._signals import is_from_signal
 from ._snapshot import AsyncSnapshot
+from ._stale import AsyncStaleReader
 from ._stream import AsyncStream
 from ._transaction import RERUNS, AsyncTransaction, TransactionWrites
 from ._watch import AsyncWatch, Event
@@ -316,6 +317,22 @@ class Snapshot(_Reader):
         return self._inner.cursor
 
 
+class StaleReader(_Wrapper):
+    __doc__ = AsyncStaleReader.__doc__
+
+    get = _blocking(AsyncStaleReader.get)
+    stat = _blocking(AsyncStaleReader.stat)
+    get_value = _blocking(AsyncStaleReader.get_value)
+    get_json = _blocking(AsyncStaleReader.get_json)
+    get_many = _blocking(AsyncStaleReader.get_many)
+    keys = _iterating(AsyncStaleReader.keys)
+    entries = _iterating(AsyncStaleReader.entries)
+    key_page = _blocking(AsyncStaleReader.key_page)
+    folder_page = _blocking(AsyncStaleReader.folder_page)
+    page = _blocking(AsyncStaleReader.page)
+    count = _blocking(AsyncStaleReader.count)
+
+
 class Client(_Reader):
     __doc__ = (AsyncClient.__doc__ or "").replace("for asyncio", "which threads can share")
     _inner: AsyncClient
@@ -392,6 +409,11 @@ class Client(_Reader):
     def snapshot_by_id(self, id: str) -> Snapshot:
         """Returns a snapshot that another client has opened. It sends nothing."""
         return Snapshot(self._inner.snapshot_by_id(id))
+
+    def stale(self, max_age: Seconds | None = None) -> StaleReader:
+        return StaleReader(self._inner.stale(max_age))
+
+    stale.__doc__ = AsyncClient.stale.__doc__
 
     def election(self, key: str) -> Election:
         """Returns the election that has the key `key`. It sends nothing."""

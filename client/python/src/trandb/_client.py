@@ -18,6 +18,7 @@ from ._sender import Sender
 from ._session import AnySession, AsyncSession
 from ._settings import FilePath, Retries, Settings, load_tls, load_token, read_variables, to_retries, warn_of_unused
 from ._snapshot import AsyncSnapshot
+from ._stale import AsyncStaleReader
 from ._transaction import RERUNS, AsyncTransaction, Reruns
 from ._watch import AsyncWatch
 from ._writer import AsyncWriter
@@ -47,6 +48,7 @@ class AsyncClient(AsyncWriter, Resource):
         connect_timeout: The time to establish a connection.
         retries: The retries that follow once each endpoint was tried, or their number.
         max_connections: The most calls that are under way at once. Further ones wait. Watches do not count.
+            Stale reads have a separate limit of the same size.
         write_ids: With `False`, writes carry no id. Then a write without a response raises `UnknownOutcomeError`.
         use_environment: With `False`, no `TRANDB_*` variable is read. Variables of proxies are never read.
         transport: An asynchronous transport of httpx for all requests, such as one with a proxy. Its TLS is its own,
@@ -174,6 +176,13 @@ class AsyncClient(AsyncWriter, Resource):
     def snapshot_by_id(self, id: str) -> AsyncSnapshot:
         """Returns a snapshot that another client has opened. It sends nothing."""
         return AsyncSnapshot(self._sender, to_hex_id(id))
+
+    def stale(self, max_age: Seconds | None = None) -> AsyncStaleReader:
+        """Returns a read-only view whose reads need no majority, and may miss recent writes. It sends nothing.
+
+        A read raises `UnavailableError` if every reachable replica is older than `max_age`.
+        """
+        return AsyncStaleReader(self._sender, max_age)
 
     @opening
     async def watch(self, prefix: str = "", *, after: str | None = None, initial: bool = False) -> AsyncWatch:

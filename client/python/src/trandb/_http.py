@@ -20,6 +20,7 @@ JSON_HEADERS = {"Content-Type": "application/json"}
 RESPONSE_BYTES_MAX = 96 * 1024 * 1024
 """The largest body or event: all values of a transaction, fully escaped."""
 _RETRY_AFTER_MAX = 5.0
+_NAMED_CHECKS_MAX = 3
 # The statuses of a proxy whose backend is down or overloaded.
 _TRANSIENT_STATUSES = (408, 429, 502, 503, 504)
 
@@ -45,6 +46,7 @@ class Request:
     is_auxiliary: bool = False
     """Whether it is an acknowledgement or a probe, which no call has asked for."""
     is_stream: bool = False
+    is_stale: bool = False
     needs_exact_path: bool = False
     """Whether a proxy that decodes `%2F` would falsify it without an error."""
     attempt_timeout: float = math.inf
@@ -127,7 +129,8 @@ class Failure(Exception):
     @staticmethod
     def of_problem(problem: Json, retry_after: float = 0) -> "Failure":
         return Failure(
-            f"{problem['status']} {problem['code']}: {problem.get('detail', '')}".rstrip("."),
+            f"{problem['status']} {problem['code']}: {problem.get('detail', '')}".rstrip(".")
+            + _name_failed_checks(problem),
             is_open=problem["outcome"] != "not_committed",
             is_transient=bool(problem.get("retryable")),
             retry_after=problem.get("retry_after_ms", 1000 * retry_after) / 1000,
@@ -140,8 +143,13 @@ class Failure(Exception):
 
     @property
     def blames_endpoint(self) -> bool:
-        """Whether another endpoint may succeed."""
+        """Whether later calls should avoid the endpoint."""
         return self.is_transient and self.problem.get("code") in (None, "not_ready", "shard_unavailable")
+
+    @property
+    def fails_over(self) -> bool:
+        """Whether the next endpoint is tried at once. A healthy node reports an unknown outcome if its leader dies."""
+        return self.blames_endpoint or self.problem.get("code") == "outcome_unknown"
 
     def to_error(self, remark: str = "", id: UUID | None = None) -> errors.Error:
         """Returns the error of a call that has changed nothing."""
@@ -161,6 +169,15 @@ class Failure(Exception):
         if status in (401, 403):
             return errors.AccessError
         return errors.RefusedError if status else errors.InvalidResponseError
+
+
+def _name_failed_checks(problem: Json) -> str:
+    """Returns a remark with the keys and prefixes of the failed checks, or no text if the problem has none."""
+    rows = problem.get("failed") or ()
+    subjects = (f"{kind} {row[kind]!r}" for row in rows for kind in ("key", "prefix") if row.get(kind) is not None)
+    names = list(dict.fromkeys(subjects))
+    more = f" and {len(names) - _NAMED_CHECKS_MAX} more" if len(names) > _NAMED_CHECKS_MAX else ""
+    return f" ({', '.join(names[:_NAMED_CHECKS_MAX])}{more})" if names else ""
 
 
 def timed_out(endpoint: Endpoint, seconds: float) -> Failure:

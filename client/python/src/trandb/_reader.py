@@ -32,7 +32,7 @@ from .errors import InvalidArgumentError
 T = TypeVar("T")
 
 _DELIMITERS_MAX = 8
-_PAGE_SIZE = 1000
+PAGE_SIZE = 1000
 # Many proxies refuse a target of more than 8 KiB.
 _QUERY_BYTES_MAX = 7 * 1024
 
@@ -96,6 +96,8 @@ class Scan(Generic[T]):
 class AsyncReader:
     """The reads that a client and a snapshot share."""
 
+    _IS_STALE = False
+
     def __init__(self, sender: Sender, snapshot: str | None = None) -> None:
         self._sender, self._snapshot = sender, snapshot
 
@@ -109,7 +111,7 @@ class AsyncReader:
             response.expect(200)
             return Entry(key=key, value=response.body, version=response.version(), ttl=response.ttl())
 
-        return await self._sender.send(self._key_request("GET", key, could_be_misrouted(key)), parse)
+        return await self._send(self._key_request("GET", key, could_be_misrouted(key)), parse)
 
     async def get_value(self, key: str) -> bytes | None:
         """Returns the key's value, or `None` if it has none."""
@@ -135,7 +137,7 @@ class AsyncReader:
             return response.status == 404 and "problem+json" in response.headers.get("content-type", "")
 
         # Without a body, a missing route looks like a missing key.
-        found = await self._sender.send(self._key_request("HEAD", key, "/" in key), parse)
+        found = await self._send(self._key_request("HEAD", key, "/" in key), parse)
         if isinstance(found, KeyInfo):
             return found
         # Only GET tells the cause of a refusal, or a size that a proxy has dropped.
@@ -147,7 +149,7 @@ class AsyncReader:
         wanted = check_keys(keys)
         distinct = list(dict.fromkeys(wanted))
         found: dict[str, Entry | None] = {}
-        if self._snapshot:
+        if self._snapshot or self._IS_STALE:
             for batch in _batches(distinct):
                 found |= await self._read_rows(
                     self._request("/values", [("key", key) for key in batch]), "values", batch
@@ -163,10 +165,10 @@ class AsyncReader:
             rows = {row["key"]: parse_optional_entry(row) for row in response.json()[name]}
             return {key: rows[key] for key in keys}
 
-        return await self._sender.send(request, parse)
+        return await self._send(request, parse)
 
     def keys(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = _PAGE_SIZE
+        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
     ) -> Scan[KeyInfo]:
         """Iterates over the keys of a prefix or a range, in byte order.
 
@@ -180,7 +182,7 @@ class AsyncReader:
         return Scan(self._sender, fetch, keys, reverse, limit, page_size)
 
     def entries(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = _PAGE_SIZE
+        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
     ) -> Scan[Entry]:
         """Like `keys`, with the values. Outside a snapshot two pages are two moments."""
 
@@ -191,11 +193,11 @@ class AsyncReader:
         return Scan(self._sender, fetch, keys, reverse, limit, page_size)
 
     async def key_page(
-        self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False, consistent: bool = False
+        self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False, consistent: bool = False
     ) -> KeyPage:
         """Returns the first `limit` keys, up to 1,000. With `consistent` they are of one moment."""
         request = self._range_request("/keys", keys, limit=limit, reverse=reverse, consistent=consistent)
-        return await self._sender.send(request, lambda response: parse_key_page(_range_body(response, keys)))
+        return await self._send(request, lambda response: parse_key_page(_range_body(response, keys)))
 
     async def folder_page(
         self,
@@ -203,7 +205,7 @@ class AsyncReader:
         delimiter: str | Iterable[str],
         *,
         after: str | None = None,
-        limit: int = _PAGE_SIZE,
+        limit: int = PAGE_SIZE,
         reverse: bool = False,
         consistent: bool = False,
     ) -> FolderPage:
@@ -219,17 +221,20 @@ class AsyncReader:
         request = self._request(
             "/keys", [*bounds.items(), *options.items(), *(("delimiter", text) for text in delimiters)]
         )
-        return await self._sender.send(request, lambda response: parse_folder_page(_range_body(response, prefix)))
+        return await self._send(request, lambda response: parse_folder_page(_range_body(response, prefix)))
 
-    async def page(self, keys: Range | str = "", *, limit: int = _PAGE_SIZE, reverse: bool = False) -> Page:
+    async def page(self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False) -> Page:
         """Returns up to `limit` keys with their values, at one moment. Only `next` tells whether more follow."""
         request = self._range_request("/values", keys, limit=limit, reverse=reverse)
-        return await self._sender.send(request, lambda response: parse_page(_range_body(response, keys)))
+        return await self._send(request, lambda response: parse_page(_range_body(response, keys)))
 
     async def count(self, keys: Range | str = "", *, consistent: bool = False) -> int:
         """Counts the keys of a prefix or a range. With `consistent` the count is of one moment."""
         request = self._range_request("/count", keys, consistent=consistent)
-        return await self._sender.send(request, lambda response: int(_range_body(response, keys)["count"]))
+        return await self._send(request, lambda response: int(_range_body(response, keys)["count"]))
+
+    def _send(self, request: Request, parse: Callable[[Response], T]) -> Awaitable[T]:
+        return self._sender.send(request, parse)
 
     def _key_request(self, method: str, key: str, needs_exact_path: bool) -> Request:
         query = f"?snapshot={self._snapshot}" if self._snapshot else ""
@@ -267,7 +272,7 @@ def _batches(keys: list[str]) -> Iterator[list[str]]:
     size = 0
     for key in keys:
         more = len("&key=") + len(quote(key, safe=""))
-        if size + more > _QUERY_BYTES_MAX or len(batch) == _PAGE_SIZE:
+        if size + more > _QUERY_BYTES_MAX or len(batch) == PAGE_SIZE:
             yield batch
             batch, size = [], 0
         batch.append(key)

@@ -40,6 +40,8 @@ class LocalState:
 
     runtime: Runtime
     connections: Slots
+    stale_connections: Slots
+    """The slots of stale reads, which must not queue behind calls that wait for a majority."""
     acknowledgements: Acknowledgements
     dependents: WeakGroup[_Dependent] = field(default_factory=WeakGroup)
     """The streams and the renewed leases, which end with the client."""
@@ -53,6 +55,8 @@ class Sender:
     def __init__(self, settings: Settings, new_runtime: Callable[[], Runtime]) -> None:
         self.settings, self.new_runtime = settings, new_runtime
         self.balancer = Balancer(settings.endpoints)
+        self._stale_balancer = Balancer(settings.endpoints)
+        """A node without a majority serves stale reads, while other calls avoid it."""
         self.is_closed = False
         self._slash_guard = SlashGuard()
         self._unsettled: OrderedDict[UUID, Attempts] = OrderedDict()
@@ -74,8 +78,8 @@ class Sender:
 
     def _new_state(self) -> LocalState:
         runtime = self.new_runtime()
-        connections = Slots(runtime, self.settings.max_connections)
-        return LocalState(runtime, connections, Acknowledgements(runtime, self._acknowledge))
+        connections, stale_connections = (Slots(runtime, self.settings.max_connections) for _ in range(2))
+        return LocalState(runtime, connections, stale_connections, Acknowledgements(runtime, self._acknowledge))
 
     def check_open(self) -> None:
         if self.is_closed:
@@ -170,8 +174,9 @@ class Sender:
         """Calls `attempt` with an endpoint and a deadline, with the retries of a read."""
         self.check_open()
         attempts, settings = Attempts(), self.settings
+        deadline = now() + settings.timeout
         try:
-            return await self._retry(attempt, Effect.READ, attempts, now() + settings.timeout, settings.attempt_timeout)
+            return await self._retry(attempt, self.balancer, Effect.READ, attempts, deadline, settings.attempt_timeout)
         except Failure as last:
             error = last.to_error(str(attempts))
         raise error
@@ -189,27 +194,30 @@ class Sender:
             attempts.note_response(response)
             return interpret(lambda: parse(response))
 
+        balancer = self._stale_balancer if request.is_stale else self.balancer
+        connections = state.stale_connections if request.is_stale else state.connections
         if request.is_urgent:
-            return await self._retry(attempt, request.effect, attempts, deadline, longest)
+            return await self._retry(attempt, balancer, request.effect, attempts, deadline, longest)
         self.check_open()
         ticket = object()
         try:
             try:
                 # The rest of the time is left for the request itself.
-                if not await state.connections.take(ticket, 0.8 * timeout):
+                if not await connections.take(ticket, 0.8 * timeout):
                     message = f"all {self.settings.max_connections} connections of the client stayed in use"
                     raise Failure(message, is_open=False, is_transient=True)
-                return await self._retry(attempt, request.effect, attempts, deadline, longest)
+                return await self._retry(attempt, balancer, request.effect, attempts, deadline, longest)
             finally:
-                state.connections.leave(ticket)
+                connections.leave(ticket)
         except BaseException:
             # A signal handler may have raised in the first `leave`.
-            state.connections.leave(ticket)
+            connections.leave(ticket)
             raise
 
     async def _retry(
         self,
         attempt: Callable[[Endpoint, float], Awaitable[T]],
+        balancer: Balancer,
         effect: Effect,
         attempts: Attempts,
         deadline: float,
@@ -220,7 +228,7 @@ class Sender:
         failed: set[Endpoint] = set()
         last: Failure | None = None
         while (sent_at := now()) < (deadline := attempts.limit(deadline)):
-            endpoint = self.balancer.pick(failed)
+            endpoint = balancer.pick(failed)
             attempts.count += 1
             try:
                 result = await attempt(endpoint, min(deadline, sent_at + longest))
@@ -230,15 +238,16 @@ class Sender:
                 attempts.note_failure(Failure("the call was interrupted", is_open=True, is_transient=True), sent_at)
                 raise
             else:
-                self.balancer.note_response(endpoint)
+                balancer.note_response(endpoint)
                 return result
             attempts.note_failure(last, sent_at)
             if last.blames_endpoint:
-                self.balancer.note_failure(endpoint)
+                balancer.note_failure(endpoint)
+            if last.fails_over:
                 failed.add(endpoint)
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):
                 break
-            if not last.blames_endpoint or len(failed) == len(self.settings.endpoints):
+            if not last.fails_over or len(failed) == len(self.settings.endpoints):
                 delay = next(delays, None)
                 if delay is None or now() + delay + last.retry_after >= attempts.limit(deadline):
                     break
