@@ -161,7 +161,7 @@ impl<T> KeyUpdate<T> {
     }
 
     /// Like [`idempotent`](Self::idempotent), under an id chosen by the caller, such as one of [`Client::new_id`].
-    /// The same update can be sent again for ten minutes, even from another process, and runs once.
+    /// The same update can be sent again for five minutes, even from another process, and runs once.
     pub fn idempotent_as(mut self, id: TransactionId) -> Self {
         self.id = WriteId::Given(id);
         self

@@ -167,7 +167,7 @@ impl Put {
 
     /// Lets the end of a [`Session`](crate::Session) delete the key. A later write without the session takes the key
     /// out of it. The error [is a conflict](Error::is_conflict) with the [reason](Error::reason) `session_ended` or
-    /// `session_full` if the session cannot take the key. It excludes [`ttl`](Self::ttl).
+    /// `session_full` if the session cannot take the key.
     pub fn session(mut self, session: SessionId) -> Self {
         self.session = Some(session);
         self

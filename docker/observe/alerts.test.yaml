@@ -388,7 +388,7 @@ tests:
           - exp_labels: {severity: warning, job: "trandb"}
             exp_annotations:
               summary: "trandb has changes that are not saved for a restore."
-              description: "The log of the follower names the cause. After ten minutes the backups have a gap."
+              description: "The log of the continuous backup names the cause. After ten minutes the backups have a gap."
 
   - interval: 1m
     input_series:
@@ -400,7 +400,7 @@ tests:
           - exp_labels: {severity: warning, job: "trandb"}
             exp_annotations:
               summary: "trandb has changes that are not saved for a restore."
-              description: "The log of the follower names the cause. After ten minutes the backups have a gap."
+              description: "The log of the continuous backup names the cause. After ten minutes the backups have a gap."
 
   - interval: 1m
     input_series:

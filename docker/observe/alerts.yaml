@@ -187,7 +187,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has changes that are not saved for a restore."
-          description: "The log of the follower names the cause. After ten minutes the backups have a gap."
+          description: "The log of the continuous backup names the cause. After ten minutes the backups have a gap."
 
       - alert: TranDBConnectionsNearlyFull
         expr: trandb_connections / trandb_connections_max > 0.9

@@ -33,3 +33,8 @@ pub use self::{
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;
+
+/// Compiles the examples of the Rust client's page.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/building/rust.md")]
+struct RustManual;

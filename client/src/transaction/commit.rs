@@ -170,7 +170,7 @@ impl Client {
     }
 
     /// Like [`commit`](Self::commit), under an id chosen by the caller. The same body can be sent
-    /// again for ten minutes, even from another process, and runs once. Each response has the same reads, unless the
+    /// again for five minutes, even from another process, and runs once. Each response has the same reads, unless the
     /// [results were omitted](Committed::results_omitted).
     ///
     /// The server keeps the outcome for that whole time. It frees the outcomes of [`commit`](Self::commit) and of a

@@ -19,12 +19,12 @@ async fn only_new_work_of_a_slowed_token_waits() {
     let flood = access.identify(Some(&format!("Bearer {}", token("flood")).parse().unwrap()));
     flood.share().expect("two names").set_pace(Some(1.0));
     for (name, line, seconds) in [
-        ("flood", "PUT /keys/k", 2),
+        ("flood", "PUT /keys/k", 8),
         ("other", "PUT /keys/k", 0),
         ("flood", "GET /readyz", 0),
         ("flood", "GET /cluster", 0),
         ("flood", &format!("POST /sessions/{session}/renew"), 0),
-        ("flood", "GET /keys", 2),
+        ("flood", "GET /keys", 8),
     ] {
         flood.charge(1, 0);
         let sent = Instant::now();

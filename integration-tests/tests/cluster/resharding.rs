@@ -54,7 +54,7 @@ async fn first_doubling_chooses_the_partitions() {
         assert!(cli(address, other, 3).contains("has the partitions `*/,w`"));
     }
     cluster.ensure_ready().await;
-    // A restarted node can be ready before the next probe of its peers finds it.
+    // A restarted node can be ready before all of its peers have connected to it again.
     eventually("the status shows no trouble", async || {
         let status = run_cli(address, &["cluster", "status"], Stdio::null());
         status.code == Some(0) && status.stdout.contains("partitions: */ w")

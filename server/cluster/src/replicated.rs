@@ -27,7 +27,10 @@ use trandb_engine::{
 };
 use trandb_storage::JournalStats;
 
-use crate::node::{Node, RequestError, Router};
+use crate::{
+    group::Group as _,
+    node::{Node, RequestError, Router},
+};
 
 /// The shards of a cluster, accessed through one of its nodes.
 pub struct ReplicatedShards {
@@ -303,10 +306,13 @@ impl ClusterAdmin for ReplicatedShards {
         self.router.get().map(Router::protocol)
     }
 
-    fn disconnected_members(&self) -> BoxFuture<'_, Vec<u64>> {
+    fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>> {
         Box::pin(async move {
-            let members = self.node.disconnected_members().await;
-            members.into_iter().map(|node| node.0).collect()
+            let members = self.node.call_members().await;
+            members
+                .into_iter()
+                .map(|(node, has_answered)| (node.0, has_answered))
+                .collect()
         })
     }
 
@@ -325,6 +331,12 @@ impl ClusterAdmin for ReplicatedShards {
 
     fn has_leader(&self, shard: ShardId) -> bool {
         self.node.has_leader(shard)
+    }
+
+    fn reaches_majority(&self) -> bool {
+        self.router
+            .get()
+            .is_some_and(|router| router.groups.members_group().status().leader_is_active)
     }
 
     fn read_own_replica(&self, shard: ShardId, read: &mut dyn FnMut(&Shard)) -> Option<ReplicaAge> {

@@ -72,8 +72,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// Returns the cluster's version of the protocol, or `None` until this node has joined.
     fn protocol(&self) -> Option<ProtocolVersion>;
 
-    /// Calls all other members, and returns the node ids of those that refuse or close their connection.
-    fn disconnected_members(&self) -> BoxFuture<'_, Vec<u64>>;
+    /// Calls all other members, and returns by node id whether each has answered, or has refused or closed its
+    /// connection. A member that is merely slow is left out.
+    fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>>;
 
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterOverview;
@@ -83,6 +84,9 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Returns whether this node has lately heard of a leader of `shard`.
     fn has_leader(&self, shard: ShardId) -> bool;
+
+    /// Returns whether this node has lately been in contact with a majority of the cluster, or with its leader.
+    fn reaches_majority(&self) -> bool;
 
     /// Shows this node's replica of `shard` to `read`, and returns its age. Returns `None` if the node has no replica, or
     /// knows that its replica is incomplete, removed or superseded.

@@ -23,7 +23,7 @@ use trandb_common::{ErrorCode, Problem};
 
 pub use self::{
     audit::{AuditEntry, AuditLog},
-    fair_shares::Share,
+    fair_shares::{Share, Turn, Unfinished},
     origins::{Cors, OriginPolicy},
     tarpit::{Penalty, Tarpit},
     token_cache::TokenCache,

@@ -21,8 +21,8 @@ pub struct TokenCache {
 impl TokenCache {
     /// The share of the latest token, if the server has shares.
     #[inline]
-    pub fn share(&self) -> Option<&Share> {
-        self.token.as_ref()?.share.as_deref()
+    pub fn share(&self) -> Option<&Arc<Share>> {
+        self.token.as_ref()?.share.as_ref()
     }
 
     /// See [`Tokens::find`].

@@ -9,11 +9,9 @@ use std::{
 
 use anyhow::Context as _;
 use foldhash::HashMap;
-use tokio::time::Instant;
 use trandb_access::{TokenEntry, TokenHash, token_file};
 use trandb_common::{
     ErrorCode, Key, KeyRange, Problem, SessionId, SessionOwner,
-    limits::TRANSACTION_BODY_BYTES_MAX,
     predicate::{KeyCondition, Predicates, ValueTest},
     transaction::{List, Place},
 };
@@ -269,9 +267,9 @@ impl Principal {
     }
 
     /// The client's fair share, if the server has tokens with several names.
-    pub fn share(&self) -> Option<&Share> {
+    pub fn share(&self) -> Option<&Arc<Share>> {
         match self {
-            Self::Token(token) => token.share.as_deref(),
+            Self::Token(token) => token.share.as_ref(),
             Self::Unrestricted | Self::Anonymous => None,
         }
     }
@@ -279,14 +277,6 @@ impl Principal {
     /// Whether the client's work is counted, for a rate limit or for its fair share.
     pub fn is_metered(&self) -> bool {
         self.rate().is_some() || self.share().is_some()
-    }
-
-    /// Like [`charge`](Self::charge), for a request that has not begun. Returns the time until which it must wait.
-    pub fn take_turn(&self, bytes: u64) -> Option<Instant> {
-        self.charge_rate(1, bytes);
-        // A longer body is refused unread.
-        self.share()?
-            .take_turn(bytes.min(TRANSACTION_BODY_BYTES_MAX as u64))
     }
 
     /// Counts requests and the bytes of bodies against the client's rate and its fair share.

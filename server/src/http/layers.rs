@@ -7,14 +7,14 @@ use std::{future::ready, sync::Arc};
 use http::{Response, StatusCode, request};
 use http_body::Body as _;
 use prometheus_client::registry::Registry;
-use tokio::time::{sleep, sleep_until};
-use trandb_common::limits::VALUE_BYTES_MAX;
+use tokio::time::sleep;
+use trandb_common::limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX};
 use trandb_database::Shards;
 use trandb_http::{
     Arrival, HandlerFuture, RequestBody, ResponseBody, rejected, rejection::Rejection,
     upload::IncomingBody,
 };
-use trandb_security::{AccessControl, Audience, Principal, challenge::Challenge};
+use trandb_security::{AccessControl, Audience, Principal, Share, challenge::Challenge};
 use trandb_telemetry::{
     metrics::RequestLabels,
     traces::{Observation, Telemetry},
@@ -23,6 +23,9 @@ use trandb_trace::{Instrument as _, Recorder, Stage};
 
 use super::{App, event_source::RefusalAsEvent, routes, watch_tickets};
 use crate::testing::Testing;
+
+/// The factor for a request's body in a fair share of a cluster. Other writes wait while each replica receives it.
+const REPLICATED_BODY_WEIGHT: u64 = 3;
 
 /// The settings of the layers.
 #[derive(Debug, Clone, Default)]
@@ -167,7 +170,23 @@ impl<S: Shards> App<S> {
             self.dispatch(head, body, principal)
         };
         if let Some((payer, bytes)) = bill {
-            handler = metered(handler, payer, bytes, routes::waits_for_turn(labels.route));
+            if let Some(share) = payer
+                .share()
+                .filter(|_| routes::waits_for_turn(labels.route))
+            {
+                let weight = if self.inner.database.shards().is_replicated() {
+                    REPLICATED_BODY_WEIGHT
+                } else {
+                    1
+                };
+                // A longer body is refused unread.
+                let work = weight * bytes.min(TRANSACTION_BODY_BYTES_MAX as u64);
+                handler = in_turn(handler, Arc::clone(share), work);
+            }
+            payer.charge_rate(1, bytes);
+            handler = after(handler, move |response| {
+                payer.charge_rate(0, response.body().size_hint().lower());
+            });
         }
         match observation {
             Some(observation) => Box::pin(observe(handler, observation)),
@@ -176,27 +195,15 @@ impl<S: Shards> App<S> {
     }
 }
 
-/// Charges a request with a body of `bytes` and its response to `payer`. A request that `waits_for_turn` counts against
-/// the payer's fair share too.
-fn metered(
-    handler: HandlerFuture,
-    payer: Principal,
-    bytes: u64,
-    waits_for_turn: bool,
-) -> HandlerFuture {
-    if !waits_for_turn {
-        payer.charge_rate(1, bytes);
-        return after(handler, move |response| {
-            payer.charge_rate(0, response.body().size_hint().lower())
-        });
-    }
-    let turn = payer.take_turn(bytes);
+/// Lets a request wait for its turn in `share`, and charges its response. `work` is that of the request's body.
+fn in_turn(handler: HandlerFuture, share: Arc<Share>, work: u64) -> HandlerFuture {
     Box::pin(async move {
-        if let Some(turn) = turn {
-            Box::pin(sleep_until(turn).in_span(Stage::Queue)).await;
+        if let Some(turn) = share.take_turn(work) {
+            Box::pin(turn.wait().in_span(Stage::Queue)).await;
         }
-        let response = handler.await.unwrap_or_else(Rejection::into_response);
-        payer.charge(0, response.body().size_hint().lower());
+        let _unfinished = share.begin(work);
+        let response = handler.await?;
+        share.charge(0, response.body().size_hint().lower());
         Ok(response)
     })
 }

@@ -73,7 +73,7 @@ impl Following {
     pub async fn stop(mut self) {
         self.is_stopped.send_replace(true);
         if timeout(STOP_TIMEOUT, self.task.join_next()).await.is_err() {
-            warn!("the follower has not completed its last file in --backup-dir");
+            warn!("the continuous backup has not completed its last file in --backup-dir");
         }
     }
 }

@@ -7,8 +7,8 @@ use tokio::{runtime::RuntimeMetrics, time::Instant};
 /// The share of their time from which threads or cores count as saturated.
 const SATURATED: f64 = 0.85;
 
-/// The share of one core below which the server is idle, however busy other processes keep the machine.
-const IDLE: f64 = 0.1;
+/// The share of their time below which the workers count as idle, however busy other processes keep the machine.
+const IDLE: f64 = 0.25;
 
 /// The CPU time that has been used up to some moment.
 #[derive(Debug, Clone, Copy)]
@@ -59,7 +59,7 @@ impl CpuSample {
             now.idle - then.idle < (1.0 - SATURATED) * (now.total - then.total)
         });
         busy_workers >= SATURATED * f64::from(self.workers)
-            || (has_busy_cores && busy_workers >= IDLE)
+            || (has_busy_cores && busy_workers >= IDLE * f64::from(self.workers))
     }
 }
 
@@ -124,8 +124,8 @@ mod tests {
         for (busy_ms, idle, is_saturated) in [
             (190, 10.0, true),
             (150, 10.0, false),
-            (50, 1.0, true),
-            (5, 0.0, false),
+            (60, 1.0, true),
+            (40, 0.0, false),
         ] {
             let end = CpuSample {
                 at: start.at + Duration::from_millis(100),

@@ -29,6 +29,9 @@ const MEMORY_LIMIT_MIB: u64 = 512;
 /// Time for the server to reach a steady state after abuse has begun or ended.
 const SETTLE_TIME: Duration = Duration::from_millis(1_500);
 
+/// A flood is slowed only while another token is active. This time lets its queued work end, and the shares settle.
+const FAIR_SHARE_WARM_UP: Duration = Duration::from_secs(4);
+
 /// A server and the codec of its clients.
 struct Subject {
     server: Server,
@@ -207,6 +210,14 @@ impl Bench<'_> {
             without.push(measure_window(&side)?);
             let abusers = abuse.start(subject.server.addresses(), subject.codec.tls().as_ref())?;
             sleep(SETTLE_TIME);
+            if abuse.goal == FAIR_SHARE {
+                let warm_up = Load {
+                    duration: FAIR_SHARE_WARM_UP,
+                    ..side.load
+                };
+                load::run(subject.server.targets(), side.codec, &warm_up)?
+                    .ensure_success_or_unavailable()?;
+            }
             with.extend([measure_window(&side)?, measure_window(&side)?]);
             drop(abusers);
             sleep(SETTLE_TIME);

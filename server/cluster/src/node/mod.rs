@@ -375,11 +375,10 @@ impl Node {
         })
     }
 
-    /// Calls all other members, and returns those that refuse or close their connection. The [status](Self::status)
-    /// shows them only seconds later.
-    pub async fn disconnected_members(&self) -> Vec<NodeId> {
+    /// Calls all other members, and returns whether each has answered. A member that is merely slow is left out.
+    pub async fn call_members(&self) -> Vec<(NodeId, bool)> {
         match self.member.get() {
-            Some(member) => member.admin.disconnected_members().await,
+            Some(member) => member.admin.call_members().await,
             None => Vec::new(),
         }
     }

@@ -141,17 +141,19 @@ impl<S: Shards> Database<S> {
     }
 
     /// Like [`cluster_report`](Self::cluster_report), after a call to each member. A member whose process has just
-    /// ended is then already silent.
+    /// ended is then already silent, and a member that has just returned is already up.
     pub async fn probed_cluster_report(&self) -> ClusterOverview {
         let Some(admin) = self.shards.cluster_admin() else {
             return self.cluster_report();
         };
-        let disconnected = admin.disconnected_members().await;
+        let answers = admin.call_members().await;
         let mut overview = self.cluster_report();
         for member in &mut overview.report.status.members {
-            if member.state == MemberState::Up && disconnected.contains(&member.node) {
-                member.state = MemberState::Silent;
-            }
+            member.state = match member.state {
+                MemberState::Up if answers.contains(&(member.node, false)) => MemberState::Silent,
+                MemberState::Silent if answers.contains(&(member.node, true)) => MemberState::Up,
+                _ => continue,
+            };
         }
         overview
     }

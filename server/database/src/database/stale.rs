@@ -187,6 +187,8 @@ impl StaleRead<'_> {
             }
             _ if cluster.has_leader(shard) => Err(Unanswered::AskLeader),
             Some(_) => Err(Unanswered::Failed(Error::TooStale)),
+            // Without a replica, this node hears of a new leader only with its next probes.
+            None if cluster.reaches_majority() => Err(Unanswered::AskLeader),
             None => Err(Unanswered::Failed(Error::NoReplica)),
         }
     }

@@ -17,15 +17,17 @@ const INCREASE: f64 = 1.1;
 /// form smaller batches.
 const DELAYED_EFFICIENCY: f64 = 0.7;
 
-/// The lowest pace, as a part of an even share of the throughput at which the slowing began. The cause of the saturation
-/// may be another one, which no delay would remove.
-const PACE_MIN: f64 = 0.25;
+/// The saturation may have a cause that no delay removes, so the slowed shares give up only what the others can use. They
+/// keep `KEPT` of the earlier throughput, less `ROOM_TO_GROW` times the rates of the others, and at least `KEPT_MIN`.
+const KEPT: f64 = 0.85;
+const ROOM_TO_GROW: f64 = 4.0;
+const KEPT_MIN: f64 = 0.1;
 
-/// The weight of the latest interval in a rate.
-const SMOOTHING: f64 = 0.5;
+/// The weight of the latest interval in a rate. A flood of large values has only one request in several intervals.
+const SMOOTHING: f64 = 0.15;
 
 /// The intervals for which a share counts as active after its last request, and as slowed after its last backlog.
-const MEMORY_INTERVALS: u32 = 10;
+const MEMORY_INTERVALS: u32 = 20;
 
 /// The use of a share in one interval.
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +41,8 @@ pub(super) struct Usage {
 struct Account {
     /// Work per second, smoothed.
     rate: f64,
+    /// The intervals since it became active.
+    intervals: f64,
     /// The remaining intervals in each state.
     active_for: u32,
     slowed_for: u32,
@@ -61,7 +65,13 @@ impl Account {
                 left.saturating_sub(1)
             }
         };
-        self.rate += SMOOTHING * (usage.work / interval.as_secs_f64() - self.rate);
+        self.intervals = if self.active_for == 0 {
+            1.0
+        } else {
+            self.intervals + 1.0
+        };
+        let weight = SMOOTHING.max(self.intervals.recip());
+        self.rate += weight * (usage.work / interval.as_secs_f64() - self.rate);
         self.active_for = renewed(self.active_for, usage.work > 0.0);
         self.slowed_for = renewed(self.slowed_for, usage.has_backlog);
     }
@@ -73,7 +83,8 @@ pub(super) struct Balancer {
     accounts: Vec<Account>,
     /// Work per second for each slowed share.
     pace: f64,
-    pace_min: f64,
+    /// The total rate when the slowing began.
+    throughput: f64,
 }
 
 impl Balancer {
@@ -81,7 +92,7 @@ impl Balancer {
         Self {
             accounts: vec![Account::default(); shares],
             pace: 0.0,
-            pace_min: 0.0,
+            throughput: 0.0,
         }
     }
 
@@ -117,10 +128,20 @@ impl Balancer {
         if is_saturated {
             self.slow_the_busiest(least);
             let even = DELAYED_EFFICIENCY * self.free_rates().fold(0.0, f64::max);
-            self.pace = (DECREASE * self.pace).max(even).max(self.pace_min);
+            self.pace = (DECREASE * self.pace).max(even).max(self.pace_min());
         } else {
             self.pace *= INCREASE;
         }
+    }
+
+    fn pace_min(&self) -> f64 {
+        let slowed: f64 = self
+            .accounts
+            .iter()
+            .map(|account| f64::from(account.is_slowed()))
+            .sum();
+        let kept = KEPT * self.throughput - ROOM_TO_GROW * self.free_rates().sum::<f64>();
+        kept.max(KEPT_MIN * self.throughput) / slowed.max(1.0)
     }
 
     fn free_rates(&self) -> impl Iterator<Item = f64> {
@@ -132,15 +153,10 @@ impl Balancer {
 
     /// Slows the shares at the top, unless they are even with the `least` rate.
     fn slow_the_busiest(&mut self, least: f64) {
-        let active = self
-            .accounts
-            .iter()
-            .filter(|account| account.active_for > 0);
-        let (top, total, count) = active.fold((0.0, 0.0, 0.0), |(top, total, count), account| {
-            (account.rate.max(top), total + account.rate, count + 1.0)
-        });
+        let rates = self.accounts.iter().map(|account| account.rate);
+        let top = rates.clone().fold(0.0, f64::max);
         if !self.accounts.iter().any(Account::is_slowed) {
-            (self.pace, self.pace_min) = (top, PACE_MIN * total / count);
+            (self.pace, self.throughput) = (top, rates.sum());
         }
         for account in &mut self.accounts {
             if account.runs_freely() && account.rate > UNEVEN * least && UNEVEN * account.rate > top
@@ -239,8 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn saturation_by_another_cause_stops_nobody() {
+    fn saturation_by_another_cause_costs_little() {
         let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
-        assert!(flood > 50.0, "{flood}");
+        assert!(flood > 750.0, "{flood}");
     }
 }

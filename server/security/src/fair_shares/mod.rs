@@ -13,7 +13,7 @@ use tokio::{runtime::Handle, time::sleep};
 use trandb_telemetry::saturation::CpuSample;
 
 use self::balancer::Balancer;
-pub use self::share::Share;
+pub use self::share::{Share, Turn, Unfinished};
 
 /// The time between two decisions.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -2,24 +2,27 @@
 
 use std::{
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::balancer::Usage;
 
 /// Work is counted in bytes of bodies. A request takes about as long as this many.
 const REQUEST_WORK: u64 = 4 * 1024;
 
-/// The longest delay of a request. It is shorter than the timeouts of the clients.
-const DELAY_MAX: Duration = Duration::from_secs(2);
+/// The longest delay of a request. It is shorter than the time for which the clients try a call.
+const DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// The shortest delay that is worth a timer.
 const DELAY_MIN: Duration = Duration::from_millis(2);
+
+/// The time after which a waiting request looks at the pace again.
+const RECHECK_AFTER: Duration = Duration::from_millis(250);
 
 /// The work of the tokens with one name.
 #[derive(Debug)]
@@ -27,19 +30,69 @@ pub struct Share {
     name: String,
     /// The work since the balancer's last decision.
     work: AtomicU64,
-    /// Whether there is a schedule. Other requests take no lock.
+    /// The bytes of the bodies whose requests have no response yet.
+    unfinished: AtomicU64,
+    /// Whether the schedule has a pace. Other requests take no lock.
     is_slowed: AtomicBool,
-    schedule: Mutex<Option<Schedule>>,
+    schedule: Mutex<Schedule>,
     delayed_requests: AtomicU64,
 }
 
-/// The turns of a slowed share.
+/// The queue of a slowed share. Work joins at its `back`, and its `front` advances at the pace. Both count all work so far.
 #[derive(Debug)]
 struct Schedule {
     /// Work per second.
-    pace: f64,
-    /// The time at which all admitted work is paid for.
-    next_turn: Instant,
+    pace: Option<f64>,
+    front: f64,
+    back: f64,
+    advanced_at: Instant,
+}
+
+impl Schedule {
+    /// The time until the front reaches `place`, unless that is negligible.
+    fn delay_of(&self, place: f64) -> Option<Duration> {
+        let seconds = ((place - self.front) / self.pace?).min(DELAY_MAX.as_secs_f64());
+        Duration::try_from_secs_f64(seconds)
+            .ok()
+            .filter(|delay| *delay >= DELAY_MIN)
+    }
+
+    /// Work beyond the longest delay is forgiven.
+    fn add(&mut self, work: f64) {
+        let back_max = self.front + self.pace.unwrap_or(0.0) * DELAY_MAX.as_secs_f64();
+        self.back = (self.back + work).min(back_max.max(self.back));
+    }
+}
+
+/// A request's place in the queue of its share.
+#[derive(Debug)]
+pub struct Turn {
+    share: Arc<Share>,
+    place: f64,
+}
+
+impl Turn {
+    /// Waits until the request may begin.
+    pub async fn wait(self) {
+        let deadline = Instant::now() + DELAY_MAX;
+        let delay = || self.share.schedule().delay_of(self.place);
+        while let Some(delay) = delay().filter(|_| Instant::now() < deadline) {
+            sleep_until(deadline.min(Instant::now() + delay.min(RECHECK_AFTER))).await;
+        }
+    }
+}
+
+/// A body that counts as unfinished work until this is dropped.
+#[derive(Debug)]
+pub struct Unfinished<'a> {
+    share: &'a Share,
+    bytes: u64,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        self.share.unfinished.fetch_sub(self.bytes, Relaxed);
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "work is an estimate")]
@@ -48,8 +101,14 @@ impl Share {
         Self {
             name: name.to_owned(),
             work: AtomicU64::new(0),
+            unfinished: AtomicU64::new(0),
             is_slowed: AtomicBool::new(false),
-            schedule: Mutex::default(),
+            schedule: Mutex::new(Schedule {
+                pace: None,
+                front: 0.0,
+                back: 0.0,
+                advanced_at: Instant::now(),
+            }),
             delayed_requests: AtomicU64::new(0),
         }
     }
@@ -68,11 +127,14 @@ impl Share {
         self.is_slowed.load(Relaxed)
     }
 
-    /// Counts a request with a body of `bytes`. Returns the time at which it may begin, unless that is now.
-    pub fn take_turn(&self, bytes: u64) -> Option<Instant> {
-        let turn = self.add_work(REQUEST_WORK + bytes)?;
+    /// Counts a request with a body of `bytes`. Returns its turn, unless it may begin now.
+    pub fn take_turn(self: &Arc<Self>, bytes: u64) -> Option<Turn> {
+        let place = self.add_work(REQUEST_WORK + bytes)?;
         self.delayed_requests.fetch_add(1, Relaxed);
-        Some(turn)
+        Some(Turn {
+            share: Arc::clone(self),
+            place,
+        })
     }
 
     /// Counts requests and bytes that are not delayed. Later requests pay for them.
@@ -80,45 +142,51 @@ impl Share {
         self.add_work(requests * REQUEST_WORK + bytes);
     }
 
-    fn add_work(&self, work: u64) -> Option<Instant> {
+    /// Notes that the server has begun a request with a body of `bytes`.
+    pub fn begin(&self, bytes: u64) -> Unfinished<'_> {
+        self.unfinished.fetch_add(bytes, Relaxed);
+        Unfinished { share: self, bytes }
+    }
+
+    /// Returns the place of the work in the queue, if it is not at the front.
+    fn add_work(&self, work: u64) -> Option<f64> {
         self.work.fetch_add(work, Relaxed);
         if !self.is_slowed() {
             return None;
         }
-        let (now, mut schedule) = (Instant::now(), self.schedule());
-        let Schedule { pace, next_turn } = schedule.as_mut()?;
-        let cost = Duration::try_from_secs_f64(work as f64 / *pace)
-            .map_or(DELAY_MAX, |cost| cost.min(DELAY_MAX));
-        let turn = now.max(*next_turn);
-        *next_turn = (turn + cost).min(now + DELAY_MAX);
-        (turn >= now + DELAY_MIN).then_some(turn)
+        let mut schedule = self.schedule();
+        let place = schedule.back;
+        schedule.add(work as f64);
+        schedule.delay_of(place).map(|_| place)
     }
 
     pub(super) fn take_usage(&self) -> Usage {
+        let schedule = self.schedule();
         Usage {
             work: self.work.swap(0, Relaxed) as f64,
-            has_backlog: self.is_slowed()
-                && self
-                    .schedule()
-                    .as_ref()
-                    .is_some_and(|schedule| schedule.next_turn > Instant::now()),
+            has_backlog: schedule.front < schedule.back,
         }
     }
 
-    /// Slows the share to `pace`, in bytes per second, or releases it.
+    /// Slows the share to `pace`, in bytes per second, or releases it. New requests first wait for the unfinished ones,
+    /// behind which the requests of other tokens are queued.
     pub fn set_pace(&self, pace: Option<f64>) {
         let mut schedule = self.schedule();
-        *schedule = pace.map(|pace| Schedule {
-            pace,
-            next_turn: schedule
-                .as_ref()
-                .map_or_else(Instant::now, |old| old.next_turn),
-        });
+        if std::mem::replace(&mut schedule.pace, pace).is_none() {
+            schedule.add(self.unfinished.load(Relaxed) as f64);
+        }
         self.is_slowed.store(pace.is_some(), Relaxed);
     }
 
-    fn schedule(&self) -> MutexGuard<'_, Option<Schedule>> {
-        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the schedule, advanced to the present.
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        let mut schedule = self.schedule.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        let seconds = (now - schedule.advanced_at).as_secs_f64();
+        let progress = schedule.pace.map_or(f64::INFINITY, |pace| pace * seconds);
+        schedule.front = schedule.back.min(schedule.front + progress);
+        schedule.advanced_at = now;
+        schedule
     }
 }
 
@@ -126,21 +194,44 @@ impl Share {
 mod tests {
     use super::*;
 
+    const EIGHT_A_SECOND: Option<f64> = Some(8.0 * 4096.0);
+
+    /// The time at which each turn comes, in milliseconds.
+    async fn waits<const N: usize>(turns: [Option<Turn>; N]) -> Vec<u128> {
+        let (start, mut times) = (Instant::now(), Vec::new());
+        for turn in turns {
+            if let Some(turn) = turn {
+                turn.wait().await;
+            }
+            times.push(start.elapsed().as_millis());
+        }
+        times
+    }
+
     #[tokio::test(start_paused = true)]
     async fn slowed_requests_take_turns_by_their_size() {
-        let share = Share::new("app");
-        let delay = |bytes| {
-            share
-                .take_turn(bytes)
-                .map(|turn| (turn - Instant::now()).as_millis())
-        };
-        assert_eq!([1 << 30, 0].map(delay), [None, None]);
-        share.set_pace(Some(8.0 * 4096.0));
-        assert_eq!([0, 4096, 0].map(delay), [None, Some(125), Some(375)]);
+        let share = Arc::new(Share::new("app"));
+        let turn = |bytes| share.take_turn(bytes);
+        assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
+        share.set_pace(EIGHT_A_SECOND);
+        assert!(!share.take_usage().has_backlog);
+        assert_eq!(waits([0, 4096, 0].map(turn)).await, [0, 125, 375]);
         share.charge(1, 4096);
-        assert_eq!([1 << 30, 0].map(delay), [Some(750), Some(2_000)]);
         assert!(share.take_usage().has_backlog);
+        assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 8_000]);
+        assert_eq!(share.delayed_requests(), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queue_begins_with_the_unfinished_work_and_ends_with_a_release() {
+        let share = Arc::new(Share::new("app"));
+        drop(share.begin(1 << 20));
+        let _upload = share.begin(8 * 4096);
+        share.set_pace(EIGHT_A_SECOND);
+        assert_eq!(waits([share.take_turn(1 << 30)]).await, [1_000]);
+        let waiting = tokio::spawn(waits([share.take_turn(0)]));
+        tokio::time::sleep(Duration::from_millis(10)).await;
         share.set_pace(None);
-        assert_eq!((delay(0), share.delayed_requests()), (None, 4));
+        assert_eq!(waiting.await.unwrap(), [250]);
     }
 }

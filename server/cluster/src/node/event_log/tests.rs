@@ -37,6 +37,7 @@ fn healthy() -> NodeStatus {
         ready: true,
     };
     NodeStatus {
+        leader_zone: None,
         partitioning: trandb_common::Partitioning::NONE,
         shard_bytes: Vec::new(),
         target_shards: std::num::NonZeroU16::MIN,

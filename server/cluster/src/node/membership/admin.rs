@@ -209,16 +209,19 @@ impl Admin {
         (!absent.is_empty()).then_some(absent)
     }
 
-    /// Finds the members that refuse or close their connection now. A member that is merely slow is not among them.
-    pub(crate) async fn disconnected_members(&self) -> Vec<NodeId> {
-        let mut absent = self.roll_call().await;
-        absent.retain(|_, error| {
-            matches!(
-                error,
-                TransportError::Unreachable(_) | TransportError::Disconnected(_)
-            )
-        });
-        absent.into_keys().collect()
+    /// Finds out for each other member whether it answers now, or refuses or closes its connection. A member that is
+    /// merely slow is left out.
+    pub(crate) async fn call_members(&self) -> Vec<(NodeId, bool)> {
+        let others = self.groups.other_members();
+        let absent = self.roll_call().await;
+        let result = |to: &Address| match absent.get(&to.node) {
+            None => Some((to.node, true)),
+            Some(TransportError::Unreachable(_) | TransportError::Disconnected(_)) => {
+                Some((to.node, false))
+            }
+            Some(_) => None,
+        };
+        others.iter().filter_map(result).collect()
     }
 
     /// Calls all other members, and returns the errors of those that do not respond.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::{KeyRange, Value, predicate::RangeRead};
 use trandb_database::{Error, ShownTtl, cluster_admin::ReplicaAge};
 use trandb_engine::{AttemptId, Folders, ListQuery};
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, value, within},
+    cluster::{Cluster, SHARD, after, key, throughout, value, within},
     contention::prepare_put,
     databases::{NodeDatabase, put_key},
 };
@@ -142,4 +143,28 @@ async fn lone_node_reads_ranges_of_all_shards() {
             .map(|row| row.key.as_str())
             .eq(["d", "c/3", "c/2"])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn moving_replicas_cause_no_refusal() {
+    let cluster = Cluster::new(4)
+        .with(|config| config.info.zone.clone_from(&config.info.name))
+        .run()
+        .await;
+    cluster.write(0, "k", "v").await;
+    sleep(SECOND).await;
+    let databases = join_all((0..4).map(|at| cluster.database(at))).await;
+    for zone in ["n1", "n2", "n3", "n4"] {
+        cluster
+            .node(0)
+            .set_leader_zone(zone.to_owned(), after(5))
+            .await
+            .unwrap();
+        throughout(6, "each node answers or forwards", || {
+            databases
+                .iter()
+                .all(|database| database.stale_read(None).get(&[key("k")]).is_ok())
+        })
+        .await;
+    }
 }

@@ -10,13 +10,11 @@ use bytes::{Buf as _, Bytes};
 use futures_util::future::BoxFuture;
 use http::{Response, StatusCode};
 use http_body::Body as _;
-use tokio::{
-    io::AsyncWrite,
-    time::{Instant, sleep_until},
-};
+use tokio::{io::AsyncWrite, time::Instant};
 use trandb_common::{Key, Mutation, Version};
 use trandb_database::{Error, Shards as _, ValueWithTtl};
 use trandb_engine::{Condition, Reply};
+use trandb_security::Turn;
 use trandb_telemetry::metrics::RequestLabels;
 use trandb_trace::Recorder;
 
@@ -140,11 +138,11 @@ impl PendingResponse {
         }
     }
 
-    /// Lets a request that has not been polled yet begin at `turn`.
-    pub(super) fn delayed_until(mut self, turn: Instant) -> Self {
+    /// Lets a request that has not been polled yet wait for its `turn`.
+    pub(super) fn delayed_until(mut self, turn: Turn) -> Self {
         if let State::Waiting(request) = self.state {
             self.state = State::Waiting(Box::pin(async move {
-                sleep_until(turn).await;
+                turn.wait().await;
                 request.await
             }));
         }

@@ -6,7 +6,7 @@ use httparse::{Header, Status};
 use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
 use trandb_database::{Shards as _, Written};
 use trandb_engine::Reply;
-use trandb_security::{Right, Share, TokenCache};
+use trandb_security::{Right, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
 
 use super::{
@@ -286,7 +286,7 @@ impl SimpleRequest<'_> {
             return Handled::No;
         }
         let (share, responses_end) = (tokens.share(), output.len());
-        let handled = if S::Shards::HAS_TRY_OPS && !share.is_some_and(Share::is_slowed) {
+        let handled = if S::Shards::HAS_TRY_OPS && !share.is_some_and(|share| share.is_slowed()) {
             let handled = self.try_respond(app, key, connection, output);
             if let (Some(share), Some(_)) = (share, &handled) {
                 share.charge(1, self.body_bytes() + (output.len() - responses_end) as u64);
