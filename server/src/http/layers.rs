@@ -24,9 +24,6 @@ use trandb_trace::{Instrument as _, Recorder, Stage};
 use super::{App, event_source::RefusalAsEvent, routes, watch_tickets};
 use crate::testing::Testing;
 
-/// The factor for a request's body in a fair share of a cluster. Other writes wait while each replica receives it.
-const REPLICATED_BODY_WEIGHT: u64 = 3;
-
 /// The settings of the layers.
 #[derive(Debug, Clone, Default)]
 pub struct Layers {
@@ -174,13 +171,8 @@ impl<S: Shards> App<S> {
                 .share()
                 .filter(|_| routes::waits_for_turn(labels.route))
             {
-                let weight = if self.inner.database.shards().is_replicated() {
-                    REPLICATED_BODY_WEIGHT
-                } else {
-                    1
-                };
                 // A longer body is refused unread.
-                let work = weight * bytes.min(TRANSACTION_BODY_BYTES_MAX as u64);
+                let work = bytes.min(TRANSACTION_BODY_BYTES_MAX as u64);
                 handler = in_turn(handler, Arc::clone(share), work);
             }
             payer.charge_rate(1, bytes);
@@ -195,7 +187,7 @@ impl<S: Shards> App<S> {
     }
 }
 
-/// Lets a request wait for its turn in `share`, and charges its response. `work` is that of the request's body.
+/// Lets a request wait for its turn in `share`, and charges its response. `work` is the size of the request's body.
 fn in_turn(handler: HandlerFuture, share: Arc<Share>, work: u64) -> HandlerFuture {
     Box::pin(async move {
         if let Some(turn) = share.take_turn(work) {

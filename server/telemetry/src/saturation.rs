@@ -10,6 +10,17 @@ const SATURATED: f64 = 0.85;
 /// The share of their time below which the workers count as idle, however busy other processes keep the machine.
 const IDLE: f64 = 0.25;
 
+/// How busy the server was during some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CpuLoad {
+    /// Its workers had little to do.
+    Idle,
+    /// It had work, and CPU time to spare.
+    Busy,
+    /// Its workers had no time to spare, or the cores that they share with other processes had none.
+    Saturated,
+}
+
 /// The CPU time that has been used up to some moment.
 #[derive(Debug, Clone, Copy)]
 pub struct CpuSample {
@@ -49,8 +60,8 @@ impl CpuSample {
         self.at - earlier.at
     }
 
-    /// Whether the workers were saturated since an `earlier` sample, or the cores that they share with other processes.
-    pub fn was_saturated_since(&self, earlier: &Self) -> bool {
+    /// The load since an `earlier` sample.
+    pub fn load_since(&self, earlier: &Self) -> CpuLoad {
         let busy_workers = self
             .busy
             .saturating_sub(earlier.busy)
@@ -58,8 +69,11 @@ impl CpuSample {
         let has_busy_cores = self.cores.zip(earlier.cores).is_some_and(|(now, then)| {
             now.idle - then.idle < (1.0 - SATURATED) * (now.total - then.total)
         });
-        busy_workers >= SATURATED * f64::from(self.workers)
-            || (has_busy_cores && busy_workers >= IDLE * f64::from(self.workers))
+        match busy_workers / f64::from(self.workers) {
+            ..IDLE => CpuLoad::Idle,
+            IDLE..SATURATED if !has_busy_cores => CpuLoad::Busy,
+            _ => CpuLoad::Saturated,
+        }
     }
 }
 
@@ -121,11 +135,11 @@ mod tests {
                 idle: 50.0,
             }),
         };
-        for (busy_ms, idle, is_saturated) in [
-            (190, 10.0, true),
-            (150, 10.0, false),
-            (60, 1.0, true),
-            (40, 0.0, false),
+        for (busy_ms, idle, load) in [
+            (190, 10.0, CpuLoad::Saturated),
+            (150, 10.0, CpuLoad::Busy),
+            (60, 1.0, CpuLoad::Saturated),
+            (40, 0.0, CpuLoad::Idle),
         ] {
             let end = CpuSample {
                 at: start.at + Duration::from_millis(100),
@@ -136,11 +150,7 @@ mod tests {
                 }),
                 ..start
             };
-            assert_eq!(
-                end.was_saturated_since(&start),
-                is_saturated,
-                "{busy_ms}, {idle}"
-            );
+            assert_eq!(end.load_since(&start), load, "{busy_ms}, {idle}");
         }
     }
 }

@@ -64,9 +64,6 @@ pub struct TickReport {
     pub snapshots: usize,
 }
 
-/// The last applied entry and the last index of a replica's log.
-type LogExtent = (Option<LogPosition>, Option<u64>);
-
 /// The invariants of all nodes, with the state that they compare between ticks.
 #[derive(Debug, Default)]
 pub struct Invariants {
@@ -76,7 +73,7 @@ pub struct Invariants {
     persistent_state: PersistentState,
     requested_settings: RequestedSettings,
     shard_logs: BTreeMap<(ShardId, Epoch), (LogMatching, StateMachineSafety)>,
-    log_extents: BTreeMap<(NodeId, ShardId, Epoch), LogExtent>,
+    last_applied: BTreeMap<(NodeId, ShardId, Epoch), Option<LogPosition>>,
     /// The last checked progress of each process.
     progress: BTreeMap<u64, Vec<Progress>>,
     /// The last checked revision of the map of each process.
@@ -121,7 +118,13 @@ impl Invariants {
                     let looked = node.replica(shard, |status, state| {
                         self.check_replica((replica.id.node, shard), status, state, &mut check)
                     });
-                    report.snapshots += usize::from(looked.unwrap_or(Ok(false))?);
+                    looked.transpose()?;
+                    let earlier = before
+                        .iter()
+                        .find(|it| (it.group, it.id) == (replica.group, replica.id));
+                    report.snapshots += replica
+                        .installed_snapshots
+                        .saturating_sub(earlier.map_or(0, |it| it.installed_snapshots));
                 }
             }
             let revision = node.map_revision();
@@ -191,20 +194,18 @@ impl Invariants {
             .map_or(Ok(()), |map| self.known_voters.check(term, &voters, &map))
     }
 
-    /// Checks a replica. Returns whether it received a snapshot.
+    /// Checks a replica.
     fn check_replica(
         &mut self,
         (me, shard): (NodeId, ShardId),
         status: &Status,
         state: &Shard,
         check: &mut impl FnMut(NodeId, &Shard) -> Result<(), String>,
-    ) -> Result<bool, String> {
-        let now = (status.last_applied, status.last_index);
-        let before = self.log_extents.insert((me, shard, status.epoch), now);
-        let (had_applied, had) = before.unwrap_or_default();
-        // Only a snapshot moves the purged part beyond the end of the log.
-        let purged = status.last_purged.map(|purged| purged.index);
-        let by_snapshot = purged.is_some_and(|purged| had.is_none_or(|had| purged > had));
+    ) -> Result<(), String> {
+        let had_applied = self
+            .last_applied
+            .insert((me, shard, status.epoch), status.last_applied)
+            .flatten();
         if let Some(applied) = status
             .last_applied
             .filter(|_| status.last_applied != had_applied)
@@ -218,7 +219,7 @@ impl Invariants {
             }
             check(me, state)?;
         }
-        Ok(by_snapshot)
+        Ok(())
     }
 }
 

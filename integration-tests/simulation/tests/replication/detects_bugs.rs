@@ -144,6 +144,7 @@ fn detects_a_well_node_that_cannot_write() {
 #[test]
 fn detects_lost_persistent_state() {
     let progress = |created, term, index| Progress {
+        installed_snapshots: 0,
         group: GROUP,
         epoch: EPOCH,
         id: ReplicaId {

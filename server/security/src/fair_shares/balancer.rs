@@ -3,8 +3,13 @@
 //! All slowed shares have the same pace. While the server is saturated, the pace falls towards the rate of the busiest
 //! share that is not slowed. Otherwise the pace rises, until it delays nothing. That approaches max-min fairness without
 //! knowing the server's capacity.
+//!
+//! Large values saturate the log of a shard before the CPU of the node that receives them. So a busy server also counts as
+//! saturated while other shares wait beside the large bodies of its busiest share.
 
 use std::time::Duration;
+
+use trandb_telemetry::saturation::CpuLoad;
 
 /// Rates that differ by less than this factor count as even.
 const UNEVEN: f64 = 1.25;
@@ -15,7 +20,7 @@ const INCREASE: f64 = 1.1;
 
 /// The part of another share's rate that a slowed share gets. Delayed requests cost more: each needs a timer, and they
 /// form smaller batches.
-const DELAYED_EFFICIENCY: f64 = 0.7;
+const DELAYED_EFFICIENCY: f64 = 0.6;
 
 /// The saturation may have a cause that no delay removes, so the slowed shares give up only what the others can use. They
 /// keep `KEPT` of the earlier throughput, less `ROOM_TO_GROW` times the rates of the others, and at least `KEPT_MIN`.
@@ -29,10 +34,15 @@ const SMOOTHING: f64 = 0.15;
 /// The intervals for which a share counts as active after its last request, and as slowed after its last backlog.
 const MEMORY_INTERVALS: u32 = 20;
 
+/// The bytes of unfinished bodies from which they hold up other requests.
+const BLOCKING_BYTES: u64 = 1 << 20;
+
 /// The use of a share in one interval.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
     pub(super) work: f64,
+    /// The bytes of the bodies that have no response at the end of the interval.
+    pub(super) unfinished: u64,
     /// Whether its next request would have to wait.
     pub(super) has_backlog: bool,
 }
@@ -43,6 +53,7 @@ struct Account {
     rate: f64,
     /// The intervals since it became active.
     intervals: f64,
+    unfinished: u64,
     /// The remaining intervals in each state.
     active_for: u32,
     slowed_for: u32,
@@ -73,6 +84,7 @@ impl Account {
         let weight = SMOOTHING.max(self.intervals.recip());
         self.rate += weight * (usage.work / interval.as_secs_f64() - self.rate);
         self.active_for = renewed(self.active_for, usage.work > 0.0);
+        self.unfinished = usage.unfinished;
         self.slowed_for = renewed(self.slowed_for, usage.has_backlog);
     }
 }
@@ -113,7 +125,7 @@ impl Balancer {
         &mut self,
         usages: impl Iterator<Item = Usage>,
         interval: Duration,
-        is_saturated: bool,
+        load: CpuLoad,
     ) {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
             account.record(usage, interval);
@@ -125,13 +137,31 @@ impl Balancer {
             }
             return;
         };
-        if is_saturated {
+        let is_blocked = load != CpuLoad::Idle && self.busiest_blocks_another();
+        if load == CpuLoad::Saturated || is_blocked {
             self.slow_the_busiest(least);
+            if is_blocked {
+                // The rates of the blocked shares do not show how much they could use.
+                self.throughput *= DECREASE;
+            }
             let even = DELAYED_EFFICIENCY * self.free_rates().fold(0.0, f64::max);
             self.pace = (DECREASE * self.pace).max(even).max(self.pace_min());
         } else {
             self.pace *= INCREASE;
         }
+    }
+
+    fn busiest_blocks_another(&self) -> bool {
+        let busiest = self
+            .accounts
+            .iter()
+            .max_by(|one, other| one.rate.total_cmp(&other.rate));
+        busiest.is_some_and(|busiest| {
+            let is_held_up = |other: &Account| {
+                other.runs_freely() && other.unfinished > 0 && other.rate < busiest.rate
+            };
+            busiest.unfinished >= BLOCKING_BYTES && self.accounts.iter().any(is_held_up)
+        })
     }
 
     fn pace_min(&self) -> f64 {
@@ -201,12 +231,17 @@ mod tests {
                 .unwrap();
             let usages = rates.iter().zip(&paces).map(|(&work, &pace)| Usage {
                 work,
+                unfinished: 0,
                 has_backlog: work >= pace,
             });
             balancer.decide(
                 usages,
                 Duration::from_secs(1),
-                rates.iter().sum::<f64>() > saturated_at,
+                if rates.iter().sum::<f64>() > saturated_at {
+                    CpuLoad::Saturated
+                } else {
+                    CpuLoad::Busy
+                },
             );
             for (mean, rate) in means.iter_mut().zip(rates).filter(|_| round >= 30) {
                 *mean += rate / 100.0;
@@ -252,6 +287,30 @@ mod tests {
             run(&mut balancer, clients, 850.0);
             assert!(balancer.paces().all(|pace| pace.is_none()), "{clients:?}");
         }
+    }
+
+    #[test]
+    fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
+        let pace = |unfinished: [u64; 2], load| {
+            let mut balancer = Balancer::new(2);
+            for _ in 0..10 {
+                let usage = |(work, unfinished)| Usage {
+                    work,
+                    unfinished,
+                    has_backlog: false,
+                };
+                balancer.decide(
+                    [1_000.0, 1.0].into_iter().zip(unfinished).map(usage),
+                    Duration::from_secs(1),
+                    load,
+                );
+            }
+            balancer.paces().next().flatten()
+        };
+        assert!(pace([4 << 20, 1], CpuLoad::Busy).is_some_and(|pace| pace < 100.0));
+        assert_eq!(pace([4 << 20, 1], CpuLoad::Idle), None);
+        assert_eq!(pace([4 << 20, 0], CpuLoad::Busy), None);
+        assert_eq!(pace([1, 4 << 20], CpuLoad::Busy), None);
     }
 
     #[test]

@@ -43,11 +43,7 @@ pub(crate) async fn balance(current: impl Fn() -> Shares) {
             sleep(INTERVAL).await;
             let sample = CpuSample::take(&runtime);
             let usages = shares.iter().map(|share| share.take_usage());
-            balancer.decide(
-                usages,
-                sample.since(&earlier),
-                sample.was_saturated_since(&earlier),
-            );
+            balancer.decide(usages, sample.since(&earlier), sample.load_since(&earlier));
             earlier = sample;
             for (share, pace) in shares.iter().zip(balancer.paces()) {
                 share.set_pace(pace);

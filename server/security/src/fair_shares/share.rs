@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::balancer::Usage;
 
 /// Work is counted in bytes of bodies. A request takes about as long as this many.
-const REQUEST_WORK: u64 = 4 * 1024;
+const REQUEST_WORK: u64 = 8 * 1024;
 
 /// The longest delay of a request. It is shorter than the time for which the clients try a call.
 const DELAY_MAX: Duration = Duration::from_secs(8);
@@ -30,7 +30,7 @@ pub struct Share {
     name: String,
     /// The work since the balancer's last decision.
     work: AtomicU64,
-    /// The bytes of the bodies whose requests have no response yet.
+    /// The bytes of the bodies whose requests have no response yet. An empty body counts as one byte.
     unfinished: AtomicU64,
     /// Whether the schedule has a pace. Other requests take no lock.
     is_slowed: AtomicBool,
@@ -84,12 +84,12 @@ impl Turn {
 
 /// A body that counts as unfinished work until this is dropped.
 #[derive(Debug)]
-pub struct Unfinished<'a> {
-    share: &'a Share,
+pub struct Unfinished {
+    share: Arc<Share>,
     bytes: u64,
 }
 
-impl Drop for Unfinished<'_> {
+impl Drop for Unfinished {
     fn drop(&mut self) {
         self.share.unfinished.fetch_sub(self.bytes, Relaxed);
     }
@@ -143,9 +143,13 @@ impl Share {
     }
 
     /// Notes that the server has begun a request with a body of `bytes`.
-    pub fn begin(&self, bytes: u64) -> Unfinished<'_> {
+    pub fn begin(self: &Arc<Self>, bytes: u64) -> Unfinished {
+        let bytes = bytes.max(1);
         self.unfinished.fetch_add(bytes, Relaxed);
-        Unfinished { share: self, bytes }
+        Unfinished {
+            share: Arc::clone(self),
+            bytes,
+        }
     }
 
     /// Returns the place of the work in the queue, if it is not at the front.
@@ -164,6 +168,7 @@ impl Share {
         let schedule = self.schedule();
         Usage {
             work: self.work.swap(0, Relaxed) as f64,
+            unfinished: self.unfinished.load(Relaxed),
             has_backlog: schedule.front < schedule.back,
         }
     }
@@ -194,7 +199,7 @@ impl Share {
 mod tests {
     use super::*;
 
-    const EIGHT_A_SECOND: Option<f64> = Some(8.0 * 4096.0);
+    const EIGHT_A_SECOND: Option<f64> = Some(8.0 * 8192.0);
 
     /// The time at which each turn comes, in milliseconds.
     async fn waits<const N: usize>(turns: [Option<Turn>; N]) -> Vec<u128> {
@@ -215,8 +220,8 @@ mod tests {
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);
         assert!(!share.take_usage().has_backlog);
-        assert_eq!(waits([0, 4096, 0].map(turn)).await, [0, 125, 375]);
-        share.charge(1, 4096);
+        assert_eq!(waits([0, 8192, 0].map(turn)).await, [0, 125, 375]);
+        share.charge(1, 8192);
         assert!(share.take_usage().has_backlog);
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 8_000]);
         assert_eq!(share.delayed_requests(), 4);
@@ -226,7 +231,7 @@ mod tests {
     async fn queue_begins_with_the_unfinished_work_and_ends_with_a_release() {
         let share = Arc::new(Share::new("app"));
         drop(share.begin(1 << 20));
-        let _upload = share.begin(8 * 4096);
+        let _upload = share.begin(8 * 8192);
         share.set_pace(EIGHT_A_SECOND);
         assert_eq!(waits([share.take_turn(1 << 30)]).await, [1_000]);
         let waiting = tokio::spawn(waits([share.take_turn(0)]));

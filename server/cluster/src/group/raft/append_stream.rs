@@ -45,6 +45,10 @@ const URGENT_EMPTY_APPEND_DELAY: Duration = Duration::from_millis(2);
 /// needed.
 const TRAILING_DELAY: Duration = Duration::from_millis(10);
 
+/// The time for which a request without entries may hold up a purge. After an error openraft often sends one, and
+/// purges only when it has ended. Heartbeats look the same, so such a request is not given up at once.
+const PURGE_PATIENCE: Duration = Duration::from_millis(5);
+
 type AppendRequest<S> = AppendEntriesRequest<TypeConfig<S>>;
 type AppendResult<S> = Result<raft::AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
 
@@ -61,19 +65,25 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
             let (mut requests, log) = (requests?, &peer.local.log);
             let request = next_request(&mut requests, trails, log.urgency()).await?;
             let before = request.prev_log_id;
-            let first = request.entries.first();
-            // No purge affects a request without entries.
-            let first = first.map_or(u64::MAX, |entry| entry.log_id().index());
+            let has_entries = !request.entries.is_empty();
+            let holds_up_purge = async {
+                if has_entries {
+                    log.wait_purge_past(before.next_index()).await;
+                } else {
+                    log.wait_postponed_purge(before.next_index(), PURGE_PATIENCE)
+                        .await;
+                }
+            };
             let last = request.entries.last().map(RaftEntry::log_id).or(before);
             // A follower that is catching up must not be slowed down. Nor must one that learns of locks: the
             // requests at its node wait until it has applied their release.
             let may_trail = !request.entries.iter().any(needs_sync::<S>)
-                && !request.entries.is_empty()
+                && has_entries
                 && log.last_position() == last.as_ref().map(position);
             let response = tokio::select! {
                 biased;
                 response = peer.append(request) => response,
-                () = log.wait_purge_past(first) => {
+                () = holds_up_purge => {
                     Err(NetworkError::from_string("the replica lags too far behind the log").into())
                 }
             };

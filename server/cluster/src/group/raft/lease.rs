@@ -43,6 +43,11 @@ impl Lease {
         age < self.duration && term > self.given_up_term.load(Ordering::SeqCst)
     }
 
+    /// Whether this replica has begun to transfer its leadership of `term`.
+    pub(super) fn is_given_up(&self, term: u64) -> bool {
+        term <= self.given_up_term.load(Ordering::SeqCst)
+    }
+
     /// Ends the lease for the rest of `term`.
     pub(super) fn give_up(&self, term: u64) {
         self.given_up_term.fetch_max(term, Ordering::SeqCst);

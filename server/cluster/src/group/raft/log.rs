@@ -391,6 +391,21 @@ impl<S: StateMachine> Log<S> {
         }
     }
 
+    /// Waits until the entry at `index` is purged or about to be, and openraft has postponed a purge for `patience`.
+    pub(super) async fn wait_postponed_purge(&self, index: u64, patience: std::time::Duration) {
+        loop {
+            let planned = self.0.purge_planned.notified();
+            let end = self.lock().first_retained();
+            if index < end && !self.is_purged(end - 1) {
+                tokio::time::sleep(patience).await;
+                if !self.is_purged(end - 1) {
+                    return;
+                }
+            }
+            planned.await;
+        }
+    }
+
     /// Pins the log from the entry at `index`. Returns `None` if that entry is purged or about to
     /// be.
     pub(super) fn pin(&self, index: u64) -> Option<LogPin<S>> {

@@ -445,6 +445,12 @@ impl<S: StateMachine> RaftGroup<S> {
         self.inner.raft.metrics().borrow_watched().state == ServerState::Leader
     }
 
+    /// Whether this replica has begun to transfer its leadership of `term`. It then commits nothing more in that term,
+    /// even if no successor takes over.
+    pub(crate) fn has_resigned(&self, term: u64) -> bool {
+        self.inner.lease.is_given_up(term)
+    }
+
     /// The leader, if this replica knows of another one.
     pub fn other_leader(&self) -> Option<Address> {
         self.inner.other_leader()

@@ -56,6 +56,8 @@ pub(super) struct AppliedState<S> {
     pub(super) state: S,
     /// Whether `state` only stands in for one that is being restored. It belongs to no position in the log.
     pub(super) is_hollow: bool,
+    /// The number of snapshots that have replaced the state since the start.
+    pub(super) installed_snapshots: usize,
 }
 
 impl<S: StateMachine> AppliedState<S> {
@@ -98,6 +100,7 @@ impl<S: StateMachine> StateMachineStore<S> {
             generation: 0,
             last_applied: None,
             membership: StoredMembership::default(),
+            installed_snapshots: 0,
             fingerprints: FingerprintHistory::default(),
             state,
             is_hollow: false,
@@ -297,7 +300,8 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
             let restorer = self.with(|applied| applied.state.begin_restore());
             state = run_blocking(move || name.restore(restorer)).await?;
         }
-        self.replace_state(state, Some(meta)).await
+        self.replace_state(state, Some(meta)).await?;
+        self.update(|applied| applied.installed_snapshots += 1)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<S>>, io::Error> {

@@ -31,6 +31,8 @@ pub struct Progress {
     pub last_index: Option<u64>,
     /// The last applied entry.
     pub last_applied: Option<LogPosition>,
+    /// The number of snapshots that the replica has received since its start.
+    pub installed_snapshots: usize,
 }
 
 impl<S: StateMachine> RaftGroup<S> {
@@ -49,6 +51,10 @@ impl<S: StateMachine> RaftGroup<S> {
             membership: metrics.membership_config.log_id().as_ref().map(position),
             last_index: metrics.last_log_index,
             last_applied: self.inner.state_machine.with(last_applied),
+            installed_snapshots: self
+                .inner
+                .state_machine
+                .with(|applied| applied.installed_snapshots),
         }
     }
 }

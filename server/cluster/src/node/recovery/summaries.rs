@@ -32,7 +32,9 @@ impl ReplicaSummary {
             epoch: status.epoch,
             last: group.last_position(),
             leader: status.leader.filter(|_| status.leader_is_active),
-            is_leader: status.role == Role::Leader,
+            // After a failed transfer only an election helps, which abstaining voters prevent.
+            is_leader: status.role == Role::Leader
+                && (status.leader_is_active || !group.has_resigned(status.term)),
             created: group.id().created,
             voters: group.voters(),
             abstains: group.abstains(),

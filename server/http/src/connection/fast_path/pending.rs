@@ -3,6 +3,7 @@
 use std::{
     fmt, io,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -14,7 +15,7 @@ use tokio::{io::AsyncWrite, time::Instant};
 use trandb_common::{Key, Mutation, Version};
 use trandb_database::{Error, Shards as _, ValueWithTtl};
 use trandb_engine::{Condition, Reply};
-use trandb_security::Turn;
+use trandb_security::{Share, Unfinished};
 use trandb_telemetry::metrics::RequestLabels;
 use trandb_trace::Recorder;
 
@@ -54,6 +55,7 @@ pub(super) struct PendingResponse {
     state: State,
     labels: RequestLabels,
     since: Instant,
+    unfinished: Option<Unfinished>,
     /// Whether the request has `Connection: keep-alive`.
     pub(super) wants_keep_alive: bool,
     /// The size of the response's body, once it is known.
@@ -135,11 +137,16 @@ impl PendingResponse {
             since: Instant::now(),
             wants_keep_alive: false,
             body_bytes: 0,
+            unfinished: None,
         }
     }
 
-    /// Lets a request that has not been polled yet wait for its `turn`.
-    pub(super) fn delayed_until(mut self, turn: Turn) -> Self {
+    /// Charges a request with a body of `bytes` to `share`, and lets it wait for its turn. It must not have been polled yet.
+    pub(super) fn in_share(mut self, share: &Arc<Share>, bytes: u64) -> Self {
+        let Some(turn) = share.take_turn(bytes) else {
+            self.unfinished = Some(share.begin(bytes));
+            return self;
+        };
         if let State::Waiting(request) = self.state {
             self.state = State::Waiting(Box::pin(async move {
                 turn.wait().await;
@@ -161,6 +168,7 @@ impl PendingResponse {
             ready!(stream.poll_send_buffered(cx))?;
             let output = ready!(stream.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
             let completion = ready!(request.as_mut().poll(cx));
+            self.unfinished = None;
             let metrics = app.metrics();
             metrics.record_wait(self.labels, self.since.elapsed());
             match completion {

@@ -294,12 +294,10 @@ impl SimpleRequest<'_> {
             handled
         } else {
             self.begin(app, key).map(|pending| {
-                Handled::Pending(
-                    match share.and_then(|share| share.take_turn(self.body_bytes())) {
-                        Some(turn) => pending.delayed_until(turn),
-                        None => pending,
-                    },
-                )
+                Handled::Pending(match share {
+                    Some(share) => pending.in_share(share, self.body_bytes()),
+                    None => pending,
+                })
             })
         };
         handled.unwrap_or(Handled::No)

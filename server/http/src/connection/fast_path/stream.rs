@@ -420,7 +420,7 @@ pub(super) mod tests {
         principal
             .share()
             .expect("two names")
-            .set_pace(Some(4_500.0));
+            .set_pace(Some(9_000.0));
         let requests = [&put("one"), GET, GET]
             .concat()
             .replace("host:", "authorization: Bearer a\r\nhost:");
