@@ -16,7 +16,7 @@ const UNEVEN: f64 = 1.25;
 
 /// The factors by which one decision lowers or raises the pace.
 const DECREASE: f64 = 0.75;
-const INCREASE: f64 = 1.1;
+const INCREASE: f64 = 1.04;
 
 /// The part of another share's rate that a slowed share gets. Delayed requests cost more: each needs a timer, and they
 /// form smaller batches.
@@ -25,14 +25,17 @@ const DELAYED_EFFICIENCY: f64 = 0.6;
 /// The saturation may have a cause that no delay removes, so the slowed shares give up only what the others can use. They
 /// keep `KEPT` of the earlier throughput, less `ROOM_TO_GROW` times the rates of the others, and at least `KEPT_MIN`.
 const KEPT: f64 = 0.85;
-const ROOM_TO_GROW: f64 = 4.0;
+const ROOM_TO_GROW: f64 = 16.0;
 const KEPT_MIN: f64 = 0.1;
 
 /// The weight of the latest interval in a rate. A flood of large values has only one request in several intervals.
 const SMOOTHING: f64 = 0.15;
 
-/// The intervals for which a share counts as active after its last request, and as slowed after its last backlog.
+/// The intervals for which a share counts as active after its last request, and as slowed after it last reached its pace.
 const MEMORY_INTERVALS: u32 = 20;
+
+/// The intervals after which a new share can cause another one to be slowed. A flood that is just beginning looks small.
+const SETTLING_INTERVALS: f64 = 3.0;
 
 /// The bytes of unfinished bodies from which they hold up other requests.
 const BLOCKING_BYTES: u64 = 1 << 20;
@@ -43,7 +46,7 @@ pub(super) struct Usage {
     pub(super) work: f64,
     /// The bytes of the bodies that have no response at the end of the interval.
     pub(super) unfinished: u64,
-    /// Whether its next request would have to wait.
+    /// Whether more requests wait than a short burst would explain.
     pub(super) has_backlog: bool,
 }
 
@@ -68,7 +71,7 @@ impl Account {
         self.active_for > 0 && !self.is_slowed()
     }
 
-    fn record(&mut self, usage: Usage, interval: Duration) {
+    fn record(&mut self, usage: Usage, interval: Duration, pace: f64) {
         let renewed = |left: u32, is_renewed| {
             if is_renewed {
                 MEMORY_INTERVALS
@@ -85,7 +88,8 @@ impl Account {
         self.rate += weight * (usage.work / interval.as_secs_f64() - self.rate);
         self.active_for = renewed(self.active_for, usage.work > 0.0);
         self.unfinished = usage.unfinished;
-        self.slowed_for = renewed(self.slowed_for, usage.has_backlog);
+        let reaches_pace = self.is_slowed() && (usage.has_backlog || UNEVEN * self.rate > pace);
+        self.slowed_for = renewed(self.slowed_for, reaches_pace);
     }
 }
 
@@ -128,18 +132,18 @@ impl Balancer {
         load: CpuLoad,
     ) {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
-            account.record(usage, interval);
+            account.record(usage, interval, self.pace);
         }
-        let Some(least) = self.free_rates().reduce(f64::min) else {
+        if self.free_rates().next().is_none() {
             // Nobody would gain from a delay.
             for account in &mut self.accounts {
                 account.slowed_for = 0;
             }
             return;
-        };
+        }
         let is_blocked = load != CpuLoad::Idle && self.busiest_blocks_another();
         if load == CpuLoad::Saturated || is_blocked {
-            self.slow_the_busiest(least);
+            self.slow_the_busiest();
             if is_blocked {
                 // The rates of the blocked shares do not show how much they could use.
                 self.throughput *= DECREASE;
@@ -181,8 +185,15 @@ impl Balancer {
             .map(|account| account.rate)
     }
 
-    /// Slows the shares at the top, unless they are even with the `least` rate.
-    fn slow_the_busiest(&mut self, least: f64) {
+    /// Slows the shares at the top, unless they are even with all others.
+    fn slow_the_busiest(&mut self) {
+        let known = self
+            .accounts
+            .iter()
+            .filter(|account| account.runs_freely() && account.intervals >= SETTLING_INTERVALS);
+        let least = known
+            .map(|account| account.rate)
+            .fold(f64::INFINITY, f64::min);
         let rates = self.accounts.iter().map(|account| account.rate);
         let top = rates.clone().fold(0.0, f64::max);
         if !self.accounts.iter().any(Account::is_slowed) {
@@ -263,6 +274,14 @@ mod tests {
     }
 
     #[test]
+    fn slowed_token_is_released_when_another_one_floods() {
+        let mut balancer = Balancer::new(2);
+        run(&mut balancer, [BUSY, LIGHT], 850.0);
+        let [busy, _] = run(&mut balancer, [BUSY, FLOOD], 850.0);
+        assert!(busy > 500.0, "{busy}");
+    }
+
+    #[test]
     fn flood_gets_what_a_light_token_leaves() {
         let [flood, light] = rates([FLOOD, LIGHT]);
         assert!(flood > 700.0 && light > 9.9, "{flood}, {light}");
@@ -293,7 +312,7 @@ mod tests {
     fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
         let pace = |unfinished: [u64; 2], load| {
             let mut balancer = Balancer::new(2);
-            for _ in 0..10 {
+            for _ in 0..15 {
                 let usage = |(work, unfinished)| Usage {
                     work,
                     unfinished,
@@ -316,6 +335,6 @@ mod tests {
     #[test]
     fn saturation_by_another_cause_costs_little() {
         let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
-        assert!(flood > 750.0, "{flood}");
+        assert!(flood > 650.0, "{flood}");
     }
 }

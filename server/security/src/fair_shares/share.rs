@@ -21,6 +21,9 @@ const DELAY_MAX: Duration = Duration::from_secs(8);
 /// The shortest delay that is worth a timer.
 const DELAY_MIN: Duration = Duration::from_millis(2);
 
+/// The shortest delay that counts as a backlog.
+const BACKLOG_MIN: Duration = Duration::from_millis(50);
+
 /// The time after which a waiting request looks at the pace again.
 const RECHECK_AFTER: Duration = Duration::from_millis(250);
 
@@ -169,7 +172,7 @@ impl Share {
         Usage {
             work: self.work.swap(0, Relaxed) as f64,
             unfinished: self.unfinished.load(Relaxed),
-            has_backlog: schedule.front < schedule.back,
+            has_backlog: schedule.delay_of(schedule.back) >= Some(BACKLOG_MIN),
         }
     }
 
