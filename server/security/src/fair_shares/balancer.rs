@@ -1,8 +1,8 @@
 //! Decides which shares are slowed, and to which pace. It has no clock and does no I/O.
 //!
-//! All slowed shares have the same pace. While the server is saturated, the pace falls towards the rate of the busiest
-//! share that is not slowed. Otherwise the pace rises, until it delays nothing. That approaches max-min fairness without
-//! knowing the server's capacity.
+//! A slowed share *yields* to the shares that run freely, and to those that were slowed after it. While the server is
+//! saturated, its pace falls towards the highest of their rates. Otherwise its pace rises, until it delays nothing. That
+//! approaches max-min fairness without knowing the server's capacity.
 //!
 //! Large values saturate the log of a shard before the CPU of the node that receives them. So a busy server also counts as
 //! saturated while other shares wait beside the large bodies of its busiest share.
@@ -22,11 +22,17 @@ const INCREASE: f64 = 1.04;
 /// form smaller batches.
 const DELAYED_EFFICIENCY: f64 = 0.6;
 
-/// The saturation may have a cause that no delay removes, so the slowed shares give up only what the others can use. They
-/// keep `KEPT` of the earlier throughput, less `ROOM_TO_GROW` times the rates of the others, and at least `KEPT_MIN`.
+/// The saturation may have a cause that no delay removes, so a slowed share gives up only what the others can use. It
+/// keeps `KEPT` of its earlier rate, less `ROOM_TO_GROW` times the rates of the others, and at least `KEPT_MIN`.
 const KEPT: f64 = 0.85;
 const ROOM_TO_GROW: f64 = 16.0;
 const KEPT_MIN: f64 = 0.1;
+
+/// A rate is negligible beside one that is this many times as high. Such a share is either starved or has little to do. It
+/// has little to do if it is still negligible after `TRIAL_INTERVALS` of slowing, and is then ignored for `SPARED_INTERVALS`.
+const NEGLIGIBLE: f64 = 50.0;
+const TRIAL_INTERVALS: u32 = 20;
+const SPARED_INTERVALS: u32 = 100;
 
 /// The weight of the latest interval in a rate. A flood of large values has only one request in several intervals.
 const SMOOTHING: f64 = 0.15;
@@ -59,26 +65,27 @@ struct Account {
     unfinished: u64,
     /// The remaining intervals in each state.
     active_for: u32,
-    slowed_for: u32,
+    spared_for: u32,
+    slowing: Option<Slowing>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Slowing {
+    /// Work per second.
+    pace: f64,
+    /// The share's rate before the slowing.
+    earlier_rate: f64,
+    /// The intervals since the slowing began, and since the share last reached its pace.
+    age: u32,
+    unused_for: u32,
 }
 
 impl Account {
-    fn is_slowed(&self) -> bool {
-        self.slowed_for > 0
-    }
-
     fn runs_freely(&self) -> bool {
-        self.active_for > 0 && !self.is_slowed()
+        self.active_for > 0 && self.slowing.is_none()
     }
 
-    fn record(&mut self, usage: Usage, interval: Duration, pace: f64) {
-        let renewed = |left: u32, is_renewed| {
-            if is_renewed {
-                MEMORY_INTERVALS
-            } else {
-                left.saturating_sub(1)
-            }
-        };
+    fn record(&mut self, usage: Usage, interval: Duration) {
         self.intervals = if self.active_for == 0 {
             1.0
         } else {
@@ -86,10 +93,22 @@ impl Account {
         };
         let weight = SMOOTHING.max(self.intervals.recip());
         self.rate += weight * (usage.work / interval.as_secs_f64() - self.rate);
-        self.active_for = renewed(self.active_for, usage.work > 0.0);
         self.unfinished = usage.unfinished;
-        let reaches_pace = self.is_slowed() && (usage.has_backlog || UNEVEN * self.rate > pace);
-        self.slowed_for = renewed(self.slowed_for, reaches_pace);
+        self.active_for = if usage.work > 0.0 {
+            MEMORY_INTERVALS
+        } else {
+            self.active_for.saturating_sub(1)
+        };
+        self.spared_for = self.spared_for.saturating_sub(1);
+        if let Some(slowing) = &mut self.slowing {
+            let reaches_pace = usage.has_backlog || UNEVEN * self.rate > slowing.pace;
+            slowing.unused_for = if reaches_pace {
+                0
+            } else {
+                slowing.unused_for + 1
+            };
+            slowing.age = slowing.age.saturating_add(1);
+        }
     }
 }
 
@@ -97,18 +116,12 @@ impl Account {
 #[derive(Debug)]
 pub(super) struct Balancer {
     accounts: Vec<Account>,
-    /// Work per second for each slowed share.
-    pace: f64,
-    /// The total rate when the slowing began.
-    throughput: f64,
 }
 
 impl Balancer {
     pub(super) fn new(shares: usize) -> Self {
         Self {
             accounts: vec![Account::default(); shares],
-            pace: 0.0,
-            throughput: 0.0,
         }
     }
 
@@ -121,7 +134,7 @@ impl Balancer {
     pub(super) fn paces(&self) -> impl Iterator<Item = Option<f64>> {
         self.accounts
             .iter()
-            .map(|account| account.is_slowed().then_some(self.pace))
+            .map(|account| Some(account.slowing?.pace))
     }
 
     /// Takes the usage of each share in the last `interval`.
@@ -132,78 +145,109 @@ impl Balancer {
         load: CpuLoad,
     ) {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
-            account.record(usage, interval, self.pace);
+            account.record(usage, interval);
         }
-        if self.free_rates().next().is_none() {
-            // Nobody would gain from a delay.
-            for account in &mut self.accounts {
-                account.slowed_for = 0;
-            }
-            return;
+        self.release_needless();
+        let blocker = self.find_blocker().filter(|_| load != CpuLoad::Idle);
+        let is_saturated = load == CpuLoad::Saturated;
+        for index in self.find_floods(is_saturated, blocker) {
+            let account = &mut self.accounts[index];
+            account.slowing = Some(Slowing {
+                pace: account.rate,
+                earlier_rate: account.rate,
+                age: 0,
+                unused_for: 0,
+            });
         }
-        let is_blocked = load != CpuLoad::Idle && self.busiest_blocks_another();
-        if load == CpuLoad::Saturated || is_blocked {
-            self.slow_the_busiest();
-            if is_blocked {
-                // The rates of the blocked shares do not show how much they could use.
-                self.throughput *= DECREASE;
-            }
-            let even = DELAYED_EFFICIENCY * self.free_rates().fold(0.0, f64::max);
-            self.pace = (DECREASE * self.pace).max(even).max(self.pace_min());
-        } else {
-            self.pace *= INCREASE;
+        for index in 0..self.accounts.len() {
+            self.adjust_pace(index, is_saturated, blocker == Some(index));
         }
     }
 
-    fn busiest_blocks_another(&self) -> bool {
-        let busiest = self
-            .accounts
-            .iter()
-            .max_by(|one, other| one.rate.total_cmp(&other.rate));
-        busiest.is_some_and(|busiest| {
-            let is_held_up = |other: &Account| {
-                other.runs_freely() && other.unfinished > 0 && other.rate < busiest.rate
-            };
-            busiest.unfinished >= BLOCKING_BYTES && self.accounts.iter().any(is_held_up)
-        })
-    }
-
-    fn pace_min(&self) -> f64 {
-        let slowed: f64 = self
-            .accounts
-            .iter()
-            .map(|account| f64::from(account.is_slowed()))
-            .sum();
-        let kept = KEPT * self.throughput - ROOM_TO_GROW * self.free_rates().sum::<f64>();
-        kept.max(KEPT_MIN * self.throughput) / slowed.max(1.0)
-    }
-
-    fn free_rates(&self) -> impl Iterator<Item = f64> {
-        self.accounts
-            .iter()
-            .filter(|account| account.runs_freely())
-            .map(|account| account.rate)
-    }
-
-    /// Slows the shares at the top, unless they are even with all others.
-    fn slow_the_busiest(&mut self) {
-        let known = self
-            .accounts
-            .iter()
-            .filter(|account| account.runs_freely() && account.intervals >= SETTLING_INTERVALS);
-        let least = known
-            .map(|account| account.rate)
-            .fold(f64::INFINITY, f64::min);
-        let rates = self.accounts.iter().map(|account| account.rate);
-        let top = rates.clone().fold(0.0, f64::max);
-        if !self.accounts.iter().any(Account::is_slowed) {
-            (self.pace, self.throughput) = (top, rates.sum());
-        }
+    /// Releases all shares if nobody would gain from a delay. Otherwise releases each share that stays below its pace,
+    /// and the shares that were slowed after it, since their paces date from the time of its load.
+    fn release_needless(&mut self) {
+        let has_free_share = self.accounts.iter().any(Account::runs_freely);
+        let slowings = self.accounts.iter().filter_map(|account| account.slowing);
+        let needless =
+            slowings.filter(|slowing| !has_free_share || slowing.unused_for >= MEMORY_INTERVALS);
+        let oldest = needless.map(|slowing| slowing.age).max();
         for account in &mut self.accounts {
-            if account.runs_freely() && account.rate > UNEVEN * least && UNEVEN * account.rate > top
-            {
-                account.slowed_for = MEMORY_INTERVALS;
-            }
+            account
+                .slowing
+                .take_if(|slowing| Some(slowing.age) <= oldest);
+        }
+    }
+
+    /// The busiest share, if it has large bodies unfinished while another share waits.
+    fn find_blocker(&self) -> Option<usize> {
+        let accounts = self.accounts.iter().enumerate();
+        let (index, busiest) =
+            accounts.max_by(|(_, one), (_, other)| one.rate.total_cmp(&other.rate))?;
+        let is_held_up = |other: &Account| other.unfinished > 0 && other.rate < busiest.rate;
+        (busiest.unfinished >= BLOCKING_BYTES && self.accounts.iter().any(is_held_up))
+            .then_some(index)
+    }
+
+    /// The shares at the top that are to be slowed now, because a free share has much less.
+    fn find_floods(&self, is_saturated: bool, blocker: Option<usize>) -> Vec<usize> {
+        let top = self
+            .accounts
+            .iter()
+            .map(|account| account.rate)
+            .fold(0.0, f64::max);
+        let is_any_slowed = self.paces().any(|pace| pace.is_some());
+        let is_flood = |&index: &usize| {
+            let (account, blocks) = (&self.accounts[index], blocker == Some(index));
+            let may_starve_others = blocks || (!is_any_slowed && account.spared_for == 0);
+            let would_gain = |other: &Account| {
+                other.runs_freely()
+                    && other.intervals >= SETTLING_INTERVALS
+                    && UNEVEN * other.rate < account.rate
+                    && (may_starve_others || NEGLIGIBLE * other.rate > account.rate)
+            };
+            (is_saturated || blocks)
+                && account.runs_freely()
+                && UNEVEN * account.rate > top
+                && self.accounts.iter().any(would_gain)
+        };
+        (0..self.accounts.len()).filter(is_flood).collect()
+    }
+
+    fn adjust_pace(&mut self, index: usize, is_saturated: bool, blocks: bool) {
+        let Some(mut slowing) = self.accounts[index].slowing else {
+            return;
+        };
+        let (mut even_pace, mut others) = (0.0_f64, 0.0);
+        for other in &self.accounts {
+            even_pace = even_pace.max(match other.slowing {
+                None => DELAYED_EFFICIENCY * other.rate,
+                // The smoothed rate lags behind a pace that falls.
+                Some(later) if later.age < slowing.age => {
+                    DELAYED_EFFICIENCY * other.rate.min(later.pace)
+                }
+                Some(_) => continue,
+            });
+            others += other.rate;
+        }
+        if blocks {
+            // The rates of the blocked shares do not show how much they could use.
+            slowing.earlier_rate *= DECREASE;
+        }
+        let kept = (KEPT * slowing.earlier_rate - ROOM_TO_GROW * others)
+            .max(KEPT_MIN * slowing.earlier_rate);
+        slowing.pace = if is_saturated || blocks {
+            (DECREASE * slowing.pace).max(even_pace).max(kept)
+        } else {
+            INCREASE * slowing.pace
+        };
+        let account = &mut self.accounts[index];
+        account.slowing = Some(slowing);
+        if slowing.age >= TRIAL_INTERVALS
+            && NEGLIGIBLE * others < slowing.pace.min(account.rate)
+            && !blocks
+        {
+            (account.slowing, account.spared_for) = (None, SPARED_INTERVALS);
         }
     }
 }
@@ -217,7 +261,7 @@ mod tests {
 
     const FLOOD: Client = (256.0, f64::INFINITY);
     const BUSY: Client = (32.0, f64::INFINITY);
-    const LIGHT: Client = (1.0, 10.0);
+    const LIGHT: Client = (4.0, 10.0);
     const ABSENT: Client = (1.0, 0.0);
 
     /// Runs a server with a capacity of 1,000 that is fair to connections. Returns the mean rates after a warm-up.
@@ -270,21 +314,32 @@ mod tests {
         let [flood, busy] = rates([FLOOD, BUSY]);
         assert!(busy > 500.0 && flood > 350.0, "{flood}, {busy}");
         let three = rates([FLOOD, (128.0, f64::INFINITY), BUSY]);
-        assert!(three.iter().all(|rate| *rate > 250.0), "{three:?}");
+        assert!(three.iter().all(|rate| *rate > 200.0), "{three:?}");
     }
 
     #[test]
     fn slowed_token_is_released_when_another_one_floods() {
         let mut balancer = Balancer::new(2);
-        run(&mut balancer, [BUSY, LIGHT], 850.0);
+        run(&mut balancer, [BUSY, (1.0, 100.0)], 850.0);
         let [busy, _] = run(&mut balancer, [BUSY, FLOOD], 850.0);
         assert!(busy > 500.0, "{busy}");
     }
 
     #[test]
+    fn third_token_takes_little_from_the_victim_of_a_flood() {
+        for (third, least) in [((1.0, 1.0), 550.0), ((8.0, 50.0), 380.0)] {
+            let [flood, busy, _] = rates([FLOOD, BUSY, third]);
+            assert!(
+                busy > least && busy > flood,
+                "{flood}, {busy} beside {third:?}"
+            );
+        }
+    }
+
+    #[test]
     fn flood_gets_what_a_light_token_leaves() {
         let [flood, light] = rates([FLOOD, LIGHT]);
-        assert!(flood > 700.0 && light > 9.9, "{flood}, {light}");
+        assert!(flood > 900.0 && light > 9.9, "{flood}, {light}");
     }
 
     #[test]
@@ -335,6 +390,6 @@ mod tests {
     #[test]
     fn saturation_by_another_cause_costs_little() {
         let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
-        assert!(flood > 650.0, "{flood}");
+        assert!(flood > 900.0, "{flood}");
     }
 }
