@@ -1,6 +1,7 @@
 //! The delete that tells whether it has found a value.
 //!
-//! It is a transaction that requires a value. So the answer is its outcome, which every repeat gets.
+//! The delete is a transaction with the condition that the key exists. Its outcome is the answer, so every retry gets
+//! the same answer.
 
 use trandb_common::predicate::{KeyCondition, Predicates, ValueTest};
 

@@ -1,6 +1,7 @@
-//! The age of a write with an id, which limits its copies and its abort.
+//! The age of a write with an id. The client retries or aborts a write only up to a maximum age.
 //!
-//! The server drops an outcome after ten minutes. A later copy would run again, and a later abort would deny a commit.
+//! The server drops an outcome after ten minutes. A later retry would run the write again, and a later abort would
+//! report a committed write as aborted.
 
 use std::{
     collections::VecDeque,

@@ -1,4 +1,4 @@
-//! The rights that a guard needs. A listing silently leaves out the keys that its token may not read.
+//! Checks that a token may read a whole prefix. A listing silently omits the keys that its token may not read.
 
 use trandb_client::{Client, Error, Reason};
 

@@ -38,7 +38,8 @@ pub struct Share {
     pub modulus: NonZeroU16,
 }
 
-/// The shard that a key has after all possible doublings. It tells the key's shard in every layout of its database.
+/// The shard of a key after all possible doublings. The slot determines the key's shard in every layout of its
+/// database.
 ///
 /// A layout with partitions adds a multiple of all its moduli. That marks the slot, and leads to the same shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -155,7 +156,7 @@ impl Layout {
         self.one_or_all(self.route_prefix(prefix))
     }
 
-    /// The shard `only`, or all shards without it.
+    /// Returns the shard `only`, or all shards if `only` is `None`.
     pub fn one_or_all(self, only: Option<ShardId>) -> impl Iterator<Item = ShardId> + Clone {
         only.map_or(0..self.count.get(), |shard| shard.0..shard.0 + 1)
             .map(ShardId)

@@ -31,7 +31,7 @@ impl LogTime {
         (deadline > self).then(|| self.time_left(deadline))
     }
 
-    /// The time to live of a key that a reader still sees. It is the shortest one if the key is due.
+    /// The time to live of a key that a reader still sees. A due key gets the minimum time to live.
     pub(crate) fn time_left(self, deadline: Self) -> Ttl {
         Ttl::rounded_up(Duration::from_millis(self.ms_until(deadline)))
     }
@@ -48,8 +48,8 @@ impl LogTime {
         both.min_by_key(|deadline| self.ms_until(*deadline))
     }
 
-    /// The milliseconds until `deadline`, or zero. Every time to live that leaves a shard comes from here, so none
-    /// shows a hold.
+    /// The milliseconds until `deadline`, or zero if it has passed. Strips the mark of a held deadline. Every time to
+    /// live that a shard returns is computed here.
     pub(crate) fn ms_until(self, deadline: Self) -> u64 {
         let mark = if deadline.0 / HELD == 1 { HELD } else { 0 };
         (deadline.0 - mark).saturating_sub(self.0)

@@ -86,7 +86,7 @@ pub struct Shard {
     members: SessionMembers,
     change_log: Option<ChangeLog>,
     splits: Splits,
-    /// The patterns by which the shard's share is meant.
+    /// The partition patterns that determine which keys belong to the shard's share.
     partitioning: Partitioning,
     /// The notes of a split whose pages this replica reads. They are no part of the state.
     copy: Option<Box<SplitCopy>>,
@@ -97,8 +97,8 @@ pub struct Shard {
     /// An upper bound of the counters of all removed values, and of those that `retimed` has dropped. Replicas may have
     /// different bounds.
     newest_removed: u64,
-    /// The latest keys whose deadline alone has changed, each after the shard's counter at that time. They are no part
-    /// of the state.
+    /// The latest keys whose deadline changed without a new value, each paired with the shard's counter at that time.
+    /// They are not replicated state.
     retimed: VecDeque<(u64, Key)>,
     /// The memory of the entries if none were packed, in bytes.
     bytes: u64,

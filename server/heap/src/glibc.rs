@@ -15,7 +15,7 @@ unsafe extern "C" {
     safe fn malloc_trim(pad: usize) -> c_int;
 }
 
-/// The growth that causes a trim is this part of the memory limit, and at least [`STEP_BYTES_MIN`].
+/// The growth that causes a trim is the memory limit divided by this number, and at least [`STEP_BYTES_MIN`].
 const STEP_DIVISOR: u64 = 16;
 const STEP_BYTES_MIN: u64 = 8 << 20;
 

@@ -69,9 +69,9 @@ pub fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
 /// Earlier transactions whose responses have arrived.
 #[derive(Debug)]
 pub struct Acknowledged {
-    /// Those that the client names with the key of their home.
+    /// The transactions that the client names by their id and the key of their home.
     pub by_key: Vec<(TransactionId, trandb_common::Key)>,
-    /// Those that it names by their receipt.
+    /// The transactions that the client names by their receipt.
     pub receipts: Vec<Receipt>,
 }
 

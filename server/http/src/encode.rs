@@ -29,8 +29,9 @@ pub fn encode_response(
     buffered_response(format, bytes, permit)
 }
 
-/// Serializes the response to a write, which waits for [its turn](InFlightBytes::in_turn) if it is large. It has at
-/// least `bytes_min`. Small rows and escapes can make it ten times as large, so its real size decides.
+/// Serializes the response to a write. A large response waits for [its turn](InFlightBytes::in_turn). `bytes_min` is a
+/// lower bound of its size. Small rows and escapes can make it ten times as large, so the serialized size is checked
+/// too.
 pub async fn encode_write_response<T: Serialize>(
     in_flight: &Arc<InFlightBytes>,
     format: Format,
@@ -48,14 +49,14 @@ pub async fn encode_write_response<T: Serialize>(
         in_flight.results().record(bytes_min);
         return buffered_response(format, bytes, in_flight.force_acquire(size));
     }
-    // No budget would pay for them during the wait.
+    // Free the bytes during the wait, since no budget counts them.
     drop(bytes);
     in_flight
         .in_turn(size, move || encode_response(in_flight, format, &body))
         .await
 }
 
-/// Refuses a read whose response of at least `bytes_min` has no room, before any work goes into that response.
+/// Refuses a read before its response is built, if there is no room for `bytes_min`, the response's minimum size.
 pub fn check_room_for_read(
     in_flight: &Arc<InFlightBytes>,
     bytes_min: u64,

@@ -16,7 +16,7 @@ use trandb_engine::ValidTransaction;
 
 use crate::results::{Demand, NoRoom, PendingResults, Reservation, SMALL_RESPONSE_BYTES};
 
-/// The bytes that a page of a stream counts with until its size is known.
+/// The bytes reserved for a page of a stream until its size is known.
 const PAGE_RESERVATION_BYTES: u64 = 1024 * 1024;
 
 /// The reserve for small bodies is this fraction of the limit.
@@ -32,12 +32,12 @@ const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct InFlightBytes {
     bytes: AtomicU64,
-    /// The bytes of small bodies that have found the limit taken. They are no part of `bytes`.
+    /// The bytes of small bodies that use the reserve because the limit was reached. They are not included in `bytes`.
     in_reserve: AtomicU64,
     limit: u64,
     /// The queue of the responses that wait for room.
     turn: Mutex<()>,
-    /// The same for the pages of streams.
+    /// The queue of the stream pages that wait for room.
     turn_of_streams: Mutex<()>,
     results: PendingResults,
 }
@@ -49,7 +49,8 @@ pub struct InFlightBytes {
 pub struct PageTurn(JoinSet<Permit>);
 
 impl PageTurn {
-    /// Returns the room for a page, or `None` after `patience`. A further call goes on from the same place.
+    /// Waits for room for a page, and returns `None` after `patience`. The stream keeps its place in the queue for the
+    /// next call.
     pub async fn wait(
         &mut self,
         in_flight: &Arc<InFlightBytes>,
@@ -91,7 +92,8 @@ impl InFlightBytes {
         self.limit
     }
 
-    /// Returns the room for results that have no response yet. Reads and writes each have as much as the limit.
+    /// Returns the budgets for results that have no response yet. Reads and writes each have a budget as large as the
+    /// limit.
     pub fn results(&self) -> &PendingResults {
         &self.results
     }
@@ -148,8 +150,8 @@ impl InFlightBytes {
         permit.try_grow(bytes).then_some(permit)
     }
 
-    /// Reserves `bytes` for the response to a read of many values, which may be larger than the limit. So half of the
-    /// limit is room enough for any size, and the count exceeds the limit by less than one response.
+    /// Reserves `bytes` for the response to a read of many values. Such a response may be larger than the limit, so any
+    /// size is admitted while half of the limit is free. The count exceeds the limit by less than one response.
     pub fn try_acquire_any_size(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
         let room = bytes.min(self.limit / 2);
         let mut permit = self.permit(0);
@@ -170,9 +172,10 @@ impl InFlightBytes {
         }
     }
 
-    /// Runs `respond` once the count is within the limit. It makes the response to a request that has taken effect, of
-    /// about `bytes`, and [forces](Self::force_acquire) its reservation. Such responses take turns, so the count exceeds
-    /// the limit by less than one of them. The room for [results](Self::results) bounds the queue.
+    /// Runs `respond` once the count is within the limit. `respond` builds a response of about `bytes` to a request
+    /// that has taken effect, and [forces](Self::force_acquire) its reservation. Large responses are built one at a
+    /// time, so the count exceeds the limit by less than one response. The budget for [results](Self::results) bounds
+    /// the queue.
     pub async fn in_turn<R>(&self, bytes: u64, respond: impl FnOnce() -> R) -> R {
         self.results.record(bytes);
         if bytes <= SMALL_RESPONSE_BYTES {
@@ -224,7 +227,7 @@ impl Permit {
         self.try_take(bytes, bytes)
     }
 
-    /// Reserves `bytes` more if `room` is free, or if the body stays small and the reserve has them.
+    /// Reserves `bytes` more if at least `room` bytes are free. Otherwise a body that stays small may use the reserve.
     fn try_take(&mut self, bytes: u64, room: u64) -> bool {
         let all = &*self.counter;
         if try_add(&all.bytes, bytes, room, all.limit) {

@@ -30,7 +30,7 @@ pub struct Rejection {
     /// A field that the problem's type lacks.
     reason: Option<Reason>,
     receipt: Option<Box<Receipt>>,
-    /// The count for a body that may be large.
+    /// The counter of bytes in flight. It is set if the body may be large.
     in_flight: Option<Arc<InFlightBytes>>,
 }
 
@@ -92,7 +92,7 @@ impl Rejection {
         self
     }
 
-    /// Counts the body as in flight. That of a conflict may name a thousand keys.
+    /// Counts the body as in flight. The body of a conflict may name a thousand keys.
     #[must_use]
     pub fn counted(mut self, in_flight: &Arc<InFlightBytes>) -> Self {
         self.in_flight = Some(Arc::clone(in_flight));

@@ -1,8 +1,8 @@
-//! The limit on the large results that requests are making, or hold until their responses fit in flight.
+//! The memory budget for large results, from their computation until their responses count as in flight.
 //!
-//! The result of an append or a transaction has no size before it exists, and then the request can no longer be
-//! refused. A read holds its result while it waits for the disk. So a request reserves an estimate first: the sizes
-//! that its keys have in this process, and a guess for each row of its pages. For pages, and for keys that the process
+//! The size of the result of an append or a transaction is known only after the request has run, when it is too late to
+//! refuse it. A read holds its result while it waits for the disk. So a request reserves an estimate first: the sizes
+//! of its values in this process, and a guess for each row of its pages. For pages, and for keys that the process
 //! lacks, the estimate is at least the largest recent result.
 //!
 //! Each append makes a copy of its whole value, which may grow before the append is applied. So its estimate includes
@@ -48,23 +48,25 @@ const ROW_BYTES: usize = KEY_BYTES_MAX + 128;
 /// The rows that each shard may return for a page, beyond twice its share.
 const SPARE_ROWS: usize = 16;
 
-/// Each small result lowers the largest recent one by this fraction.
+/// Each small result lowers the recorded size of the largest recent result by that size divided by this number.
 const DECAY_DIVISOR: u64 = 16;
 
-/// The writes with results of unknown size that fill the room in a cluster, unless more largest values fit into it.
+/// In a cluster, a write whose result has an unknown size reserves at least the budget divided by this number. That
+/// minimum is capped at the maximum size of a value.
 const UNKNOWN_WRITES: u64 = 32;
 
-/// The appends to one key that run at the same time.
+/// The maximum number of concurrent appends to one key.
 const APPENDS_PER_KEY: usize = 16;
 
-/// The room for results.
+/// The memory budgets for the results of writes and of reads.
 #[derive(Debug)]
 pub struct PendingResults {
-    /// The room of responses that cannot be refused. They keep it while they wait for slow readers.
+    /// The budget for writes, whose responses cannot be refused. A write keeps its reservation while it waits for slow
+    /// readers.
     of_writes: Semaphore,
-    /// The room of all others, which never wait for a client.
+    /// The budget for reads, which never wait for a client.
     of_reads: Semaphore,
-    /// The size of each.
+    /// The size of each budget, in units of `UNIT_BYTES`.
     units: u32,
     /// The largest recent result, in bytes.
     largest: AtomicU64,
@@ -74,7 +76,7 @@ pub struct PendingResults {
 /// The reason why a request gets no room.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NoRoom {
-    /// None has become free in time.
+    /// The wait for room has timed out.
     Full,
     /// Room is scarce, and the request would hold it while it waits for a shard that is down.
     ShardDown,
@@ -83,7 +85,7 @@ pub enum NoRoom {
 /// The room that a request holds until it has its response.
 #[derive(Debug)]
 pub struct Reservation<'a> {
-    /// A small result needs none.
+    /// `None` for a small result, which needs no reservation.
     _room: Option<SemaphorePermit<'a>>,
     _appends: Vec<(OwnedSemaphorePermit, Shared<'a, Key, Semaphore>)>,
 }
@@ -106,7 +108,7 @@ pub struct Demand<'a> {
 }
 
 impl<'a> Demand<'a> {
-    /// The demand of one write. Only an append has one.
+    /// The demand of one write. Returns `None` unless the write is an append.
     pub fn of_write(write: &'a Mutation) -> Option<Self> {
         appended_key(write).map(|_| Self {
             writes: std::slice::from_ref(write),
@@ -188,13 +190,13 @@ impl PendingResults {
     ) -> Result<Reservation<'_>, NoRoom> {
         let reservation = async {
             let (mut appends, mut may_need_other_shards) = (Vec::new(), demand.body.is_some());
-            // In the order of the keys, so that no two requests wait for each other.
+            // Acquire the permits in key order to avoid deadlocks.
             let keys: BTreeSet<_> = demand.appended_keys().collect();
             for key in keys {
                 let places = self
                     .appends
                     .get(key.clone(), || Semaphore::new(APPENDS_PER_KEY));
-                // As with the room, half of the places are kept for requests whose shards respond.
+                // Half of a key's permits are kept for requests whose shards respond.
                 if may_need_other_shards && places.available_permits() <= APPENDS_PER_KEY / 2 {
                     if Box::pin(demand.lacks_a_shard(database)).await {
                         return Err(NoRoom::ShardDown);
@@ -219,7 +221,7 @@ impl PendingResults {
     /// Records the size of a result.
     pub(crate) fn record(&self, bytes: u64) {
         let largest = self.largest.load(Ordering::Relaxed);
-        // Without large results nothing is written.
+        // Skip the atomic store while all results are small.
         if largest.max(bytes) > SMALL_RESPONSE_BYTES {
             self.largest.store(
                 bytes.max(largest - largest / DECAY_DIVISOR),
@@ -253,8 +255,9 @@ impl PendingResults {
         }
     }
 
-    /// The least estimate for a result of unknown size. That of a `forwarded_write` is a copy, which cannot be refused
-    /// any more. A burst of them is admitted before the first one tells its size.
+    /// The minimum estimate for a result of unknown size. A `forwarded_write` has a floor, because its result is a copy
+    /// that arrives too late to be refused. A burst of such writes is admitted before the size of the first result is
+    /// known.
     fn least_of_unknown(&self, forwarded_write: bool) -> u64 {
         let share = u64::from(self.units) * UNIT_BYTES / UNKNOWN_WRITES;
         let floor = if forwarded_write {

@@ -226,7 +226,8 @@ impl<S: Shards> EventStream<S> {
         if self.inner.refuses_data() {
             return None;
         }
-        // A new start would repeat all present keys. So their pages wait for room, while other events end the stream.
+        // A restarted watch would send all present keys again. So their pages wait for room. Other events end the
+        // stream if there is no room.
         let mut page_room = None;
         if matches!(&self.source, Source::Shared(Some(keys), _) if keys.has_more())
             && self.pause.is_zero()

@@ -79,9 +79,9 @@ struct Process<'a> {
 impl Process<'_> {
     /// Serves a cluster that has begun with `layout`, until the process ends.
     ///
-    /// Probes need an answer before the node has found its cluster, so `layout` may be a guess. If it is wrong and
-    /// `--shards` allows the right one, this returns it, and the socket for clients. No request has reached a
-    /// shard then.
+    /// Probes need an answer before the node has found its cluster, so `layout` may be a guess. If the guess is wrong
+    /// and `--shards` allows the cluster's layout, returns that layout and the socket for clients. In that case no
+    /// request has reached a shard.
     async fn serve(
         &self,
         layout: Layout,

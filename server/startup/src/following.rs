@@ -19,7 +19,7 @@ use trandb_client::Client;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The time between two looks at whether the node is ready, and has claimed the directory.
+/// The interval between checks that the node is ready and has claimed the directory.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest wait for the follower to complete its files.

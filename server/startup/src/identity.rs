@@ -1,8 +1,8 @@
 //! The identity of a single server's data, by which followers and mirrors recognize it and notice its losses. All
 //! functions block for the disk.
 //!
-//! A full disk must prevent neither a start nor a stop. If it refuses a property, the copies take the data for lost,
-//! and keep what they have.
+//! A full disk must not prevent a start or a stop, so a failed write of a property is ignored. Followers and mirrors
+//! then assume that data was lost, and keep their copies.
 
 use std::iter;
 

@@ -27,7 +27,7 @@ impl BaseReader {
     /// Opens the base at `path`, which must be that of `time`.
     pub(super) fn open(path: PathBuf, time: Time) -> Result<Self, Error> {
         let opened = File::open(&path).and_then(|file| {
-            // No follower writes to a file system without locks.
+            // A failure is ignored: on a file system without locks no follower writes.
             let _ = file.lock_shared();
             check_name(&file, &path).map(|()| file)
         });

@@ -62,7 +62,7 @@ impl Chain {
 
     /// Whether the chain has had a complete base, and is not being deleted. It may have lost that base.
     pub(super) fn is_published(&self) -> bool {
-        // The hidden name comes first, since a follower may rename the base between the two looks.
+        // Check the hidden name first, since a follower may rename the base between the two checks.
         let is_hidden = hidden(&self.base()).exists();
         self.base().exists() || !is_hidden && self.manifest().exists()
     }
@@ -83,7 +83,8 @@ impl Chain {
         BaseReader::open(self.base(), self.begin)
     }
 
-    /// Opens the segment `number` of `last`, and checks that it begins at `previous`: the end of the one before it.
+    /// Opens segment `number`, and checks that it begins at `previous`, the end of the preceding segment. `last` is the
+    /// number of the chain's last segment.
     pub(crate) fn open_segment(
         &self,
         number: u64,

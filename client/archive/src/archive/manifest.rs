@@ -10,14 +10,14 @@ use crate::{
     files::GrowingFile,
 };
 
-/// What a follower knows about a chain when its base is complete.
+/// The metadata of a chain, recorded when its base is complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// The id of the directory in which the chain was written. A bucket may get the chains of several. Numbers and ages
     /// can be compared only within one lineage. It is empty if an earlier release has begun the directory.
     #[serde(default)]
     pub(crate) lineage: String,
-    /// The order of the chains. Their names are times of a clock that may be wrong.
+    /// The sequence number of the chain. Names cannot order the chains, since they come from a clock that may be wrong.
     pub(crate) number: u64,
     /// Whether the chain with the previous number reaches the beginning of this one. Otherwise a gap lies between them.
     pub(crate) continues: bool,

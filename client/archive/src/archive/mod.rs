@@ -49,10 +49,10 @@ pub struct Archive {
 pub enum Choice {
     /// The last moment in the order of the log.
     Last,
-    /// The moment at which the database's clock has shown this time. If it has done so several times, the number says
-    /// which of them.
+    /// The moment at which the database's clock showed this time. If the clock showed it more than once, the number
+    /// selects the occurrence.
     At(Time, Option<NonZeroUsize>),
-    /// A moment that was found before. If its chain is gone or damaged, another chain with its time serves.
+    /// A moment that was found before. If its chain is gone or damaged, another chain that covers its time is used.
     Again(MomentPlace),
 }
 
@@ -76,7 +76,8 @@ pub struct Gaps {
     pub last: Time,
     /// Whether a gap lies right before the newest chain.
     pub is_recent: bool,
-    /// Whether the chains come from several directories. Only a clock then says which of them has the last moment.
+    /// Whether the chains were written in several directories. If so, the last moment is chosen by wall-clock time
+    /// alone.
     pub is_mixed: bool,
 }
 
@@ -132,9 +133,9 @@ impl Archive {
         Ok(chains.filter(|chain| chain.path.is_dir()).collect())
     }
 
-    /// The published chains, oldest first. A chain without a manifest gets its place by the age of the archive at
-    /// its beginning. Only if that is unknown too does its name decide. The chains of a lineage stay together, and the
-    /// lineage with the latest name comes last.
+    /// Returns the published chains, oldest first. A chain without a manifest is ordered by the archive's age at its
+    /// beginning, or by its name if that age is unknown. The chains of a lineage stay together, and the lineage with
+    /// the latest name comes last.
     pub(crate) fn chains(&self) -> Result<Vec<ListedChain>, Error> {
         let (mut chains, mut unnumbered) = (Vec::new(), Vec::new());
         for chain in self.directories()?.into_iter().filter(Chain::is_published) {
@@ -229,7 +230,7 @@ impl Archive {
         })
     }
 
-    /// The id of the database that has had a moment of this archive, if that database has told it.
+    /// Returns the id of the database that `moment` was copied from, if the chain's manifest records it.
     pub fn database_of(&self, moment: &MomentPlace) -> Result<Option<String>, Error> {
         let chain = self
             .chains()?

@@ -25,11 +25,11 @@ use crate::{
 #[derive(Debug)]
 pub struct Moment {
     place: MomentPlace,
-    /// The moment on the clock of the base, which has not followed the steps since. All deadlines are on that clock.
+    /// The time of the moment, without the clock steps since the base. All deadlines use the same time scale.
     now: u64,
     base: BaseReader,
     changes: BTreeMap<Key, Change>,
-    /// `None` until the end of the base. Then the new values follow, from this key on.
+    /// The key from which the changed values are returned next. `None` until the whole base is read.
     next_put: Option<Bound<Key>>,
 }
 
@@ -81,7 +81,8 @@ impl Replay {
             };
             while let Some(batch) = segment.next_batch()? {
                 let (before, after) = (self.time(chain), batch.end.time);
-                // Without steady times a step forwards is not recorded. It shows if it has led into the future.
+                // Without steady times, a forward clock step is not recorded. It is detected only if it ends in the
+                // future.
                 let is_skipped = before < limit && limit < after && batch.end.offset().is_none();
                 if is_skipped && Time(after).is_ahead_of(now.max(place.time)) {
                     let (at, before, after) = (place.time, Some(Time(before)), Some(Time(after)));
@@ -139,7 +140,7 @@ impl Moment {
                 transactions: replay.transactions,
                 ..place
             },
-            // A moment within a stop of the database has the times to live of the beginning of that stop.
+            // If the database was stopped at this moment, times to live are those at the start of the stop.
             now: replay.drift.undo(replay.time(chain).min(place.time.0)),
             base,
             changes: replay.overlay.into_changes(),

@@ -1,7 +1,7 @@
 //! Decides which chains a follower deletes.
 //!
-//! A chain is *expired* once later chains have been followed for the time to keep. No wall clock has a say in that, and
-//! the time in which no follower ran does not count.
+//! A chain is *expired* once later chains have been followed for longer than the retention time. Only time in which a
+//! follower ran counts, and the wall clock is not used.
 //!
 //! The chains between two gaps are a *series*. The database may have lost data in a gap, so the last whole chain of a
 //! series may be the last copy of that data. It stays until the operator deletes it. There is one exception, which
@@ -23,7 +23,7 @@ pub(crate) struct Pruner {
     verdicts: BTreeMap<Time, bool>,
 }
 
-/// The beginnings of the expired chains.
+/// The expired chains, identified by their start times.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pruned {
     pub(crate) deleted: Vec<Time>,
@@ -75,7 +75,7 @@ impl Pruner {
                     self.verdicts.remove(&chain.begin);
                     pruned.deleted.push(chain.begin);
                 } else {
-                    // Deleting its successors would put a gap behind it.
+                    // This chain stays, so deleting later chains would leave a gap after it.
                     return Ok(pruned);
                 }
             }

@@ -23,7 +23,7 @@ const START_BYTES: u64 = 4 * 1024;
 pub(crate) struct Segment {
     file: File,
     path: PathBuf,
-    /// An open segment ends at its first defect.
+    /// Whether the segment is still open. If so, its first defect is treated as its end.
     is_open: bool,
     decoder: Decoder,
     /// The first batch, if it was decoded together with the start.
@@ -52,7 +52,7 @@ impl Segment {
     fn read_start(file: File, path: PathBuf, is_open: bool) -> Result<Self, Error> {
         let mut decoder = Decoder::default();
         decoder.push(&read_up_to(START_BYTES, &file, &path)?);
-        // A defect shows again at the next call.
+        // An error can be ignored here: the next call returns it again.
         let first = decoder.next_batch().ok().flatten();
         let mut segment = Self {
             file,
@@ -109,7 +109,7 @@ impl Segment {
         Ok(end.or_else(|| self.start().map(|start| start.position().clone())))
     }
 
-    /// Completes the open segment whose final name is `path`, and removes it if it has nothing.
+    /// Completes the open segment whose final name is `path`. An empty segment is removed.
     ///
     /// Its intact part is written anew. After a failed sync the kernel may still show bytes that it will never write.
     pub(crate) fn seal(path: &Path) -> Result<(), Error> {

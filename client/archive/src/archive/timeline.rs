@@ -20,7 +20,7 @@ use crate::{
     time::{STEP_MS_MIN, Time},
 };
 
-/// A time of which an archive has every moment.
+/// A time span in which an archive can restore every moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Period {

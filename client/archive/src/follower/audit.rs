@@ -1,6 +1,7 @@
 //! Checks that the chain which is being written can be restored.
 //!
-//! Each complete file is read once. After that a look at its size and its time of change suffices.
+//! Each complete file is read once. Later audits read the files again only if a size or a modification time has
+//! changed.
 
 use std::{
     path::{Path, PathBuf},

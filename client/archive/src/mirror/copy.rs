@@ -1,8 +1,11 @@
 //! Copies all keys of the source into the target.
 //!
-//! A copy deletes and overwrites keys of the target. It does so unasked only if they are a copy of this source, and the
-//! source has lost nothing since. Otherwise it needs a code. That code is made of the versions of the target's keys, so
-//! it confirms one copy only: the same command cannot repeat the step after a promotion.
+//! A copy deletes and overwrites keys of the target. It needs no confirmation if those keys were copied from this
+//! source, and the source has lost nothing since. Otherwise it needs a confirmation code.
+//!
+//! The code depends on the versions of the target's keys, so that an old command does not confirm another copy after a
+//! promotion. It covers the version of each key without a time to live, and the greatest version of all keys. So the
+//! code can miss a write of a key with a time to live, if that write leaves the greatest version unchanged.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! The expiry of mirrored keys.
 //!
-//! A key of the target must last until the source reports its end, or the target would leave its moment. So the key is
-//! [held](Ttl::held): it shows its true time to live, and stays when that is over. A promotion ends the holds.
+//! A key must stay in the target until the source reports its removal. Otherwise the target would match no moment of
+//! the source. So the key is [held](Ttl::held): it shows its true time to live, but does not expire. A promotion ends
+//! the holds.
 //!
 //! A target of an earlier release cannot hold keys. Their times to live are *postponed* by 50 years there, until the
 //! target is upgraded or promoted.

@@ -1,7 +1,7 @@
 //! Commits changes of the source in the target.
 //!
-//! One transaction of the target holds several of the source, and the position after them. Changes that exceed a
-//! transaction take several, and the state says so meanwhile.
+//! One transaction in the target commits several transactions of the source, and the position after them. Changes that
+//! are too large for one transaction are split, and the mirror's state is marked as partial meanwhile.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 

@@ -1,6 +1,7 @@
 //! Encodes the replies to forwarded requests within a budget.
 //!
-//! A reply shares its large values with the shard, and its encoding is a copy. So large replies take turns.
+//! A reply shares its large values with the shard, but encoding copies them. So a large reply first waits for room in
+//! the budget.
 
 use std::sync::Arc;
 

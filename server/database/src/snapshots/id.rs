@@ -1,4 +1,4 @@
-//! The id of a partition's snapshot, which leads any node to its shard.
+//! The id of a partition's snapshot. Any node can derive the partition's shard from the id.
 //!
 //! The id of an attempt ends with a counter of 64 bits. Such a snapshot replaces the upper 17 of them by a mark and the
 //! slot of its partition.

@@ -1,7 +1,7 @@
 //! The shards that have not answered their last command.
 //!
-//! An attempt with such a shard would lock its other shards until the command times out. So it first waits for a sign
-//! of life, without locks.
+//! An attempt that needs such a shard would lock its other shards until the command times out. So the transaction first
+//! waits, without locks, for the shard to respond.
 
 use std::{
     collections::BTreeSet,

@@ -1,7 +1,8 @@
 //! Refuses a transaction before its first attempt, if it would only be refused later.
 //!
-//! Each shard of an attempt keeps a record of it for a while (I5), also after a refusal. Refusals may come at any rate,
-//! so their records could fill the memory. Once such records exceed a reserve, a node foresees the refusals.
+//! Each shard keeps a record of an attempt for a while (I5), even if the attempt was refused. Refusals may come at any
+//! rate, so these records could fill the memory. Once they exceed a reserve, the node refuses such transactions without
+//! an attempt.
 
 use std::{
     collections::BTreeSet,

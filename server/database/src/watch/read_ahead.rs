@@ -1,6 +1,7 @@
-//! The memory that the full watchers of a process share for what they have read and not yet sent.
+//! The memory budget for records that are read but not yet sent. All full watchers of a process share it.
 //!
-//! It only saves work. A watcher that finds it taken reads less at a time, or reads records a second time.
+//! Reading ahead is only an optimization. If the budget is used up, a watcher reads less at a time, or reads records
+//! again.
 
 use std::sync::Arc;
 

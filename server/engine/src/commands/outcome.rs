@@ -44,7 +44,7 @@ pub enum ShortLivedRoom {
     All,
 }
 
-/// What a coordinator knows of a transaction with a client's id, and its home does not.
+/// The facts that a coordinator passes to the home of a transaction with a client's id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutcomeNote {
     /// The slot of the key that determines the home.

@@ -171,8 +171,9 @@ pub enum Query {
     Folders(Box<FolderQuery>),
     /// Like [`ChangesUnder`](Self::ChangesUnder), for a reader of this log alone. No record links to another shard.
     ///
-    /// A committed transaction has its changes at the place of its vote, from which on it has held their keys. An aborted
-    /// one has none. Only an undecided transaction still appears as a [vote](crate::ChangeRecord::voted_changes).
+    /// The changes of a committed transaction appear at the position of its vote, since it has held their keys from
+    /// then on. An aborted transaction has no changes. Only an undecided transaction still appears as a
+    /// [vote](crate::ChangeRecord::voted_changes).
     OwnChanges {
         /// The last record that the reader has.
         after: Stamp,

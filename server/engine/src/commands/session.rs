@@ -96,8 +96,8 @@ pub enum SessionQuery {
 
 /// Selects the keys of sessions whose copies need more time.
 ///
-/// A copy has no sessions, so such a key has a time to live there. Each session has its turn three times within its
-/// time to live, and the turns of all sessions are spread evenly.
+/// A copy of the database has no sessions, so a session's key has a time to live there. Each session is selected three
+/// times within its time to live. These *turns* are spread evenly over time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewals {
     /// The prefix of the keys.

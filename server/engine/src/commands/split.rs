@@ -88,7 +88,7 @@ pub struct PageNotes {
 }
 
 impl From<SplitPage> for SplitCommand {
-    /// The import of the page. Only a cluster that knows notes has any.
+    /// Converts the page into its import step. A page has notes only if the cluster supports them.
     fn from(mut page: SplitPage) -> Self {
         match std::mem::take(&mut page.notes) {
             notes if notes == PageNotes::default() => Self::Import(page),

@@ -28,10 +28,10 @@ pub const QUEUE_AFTER_TRIES: u32 = 3;
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
-/// The part of a transaction's time limit that is not for waits at gates, which may end a little late.
+/// The part of a transaction's time limit that is kept as a margin, because waits at gates may end a little late.
 const GATE_WAIT_MARGIN: Duration = Duration::from_millis(200);
 
-/// The way of an attempt to its keys.
+/// The way in which an attempt waits for its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Lane {
     /// Its commands go straight to the shards.
@@ -137,8 +137,8 @@ impl ContentionPolicy {
 
     /// The longest wait of a command at a gate, or `None` if the current attempt takes another lane.
     ///
-    /// Each gated attempt waits at two gates at most. All these waits end before the time limit, which would blame
-    /// the shard for them.
+    /// Each gated attempt waits at two gates at most. All these waits must end before the time limit, or the timeout
+    /// would be reported as a failure of the shard.
     pub fn gate_wait_max(&self) -> Option<Duration> {
         let for_waits = self.time_limit.saturating_sub(GATE_WAIT_MARGIN);
         (self.lane == Lane::Gate).then(|| for_waits / (2 * QUEUE_AFTER_TRIES))

@@ -211,7 +211,7 @@ impl Shard {
         }
     }
 
-    /// Drops the changes that more than `bytes` follow. Replicas may have different limits.
+    /// Drops each change that has more than `bytes` of newer changes after it. Replicas may have different limits.
     pub fn limit_change_log(&mut self, bytes: u64) {
         if let Some(log) = &mut self.change_log {
             log.truncate(bytes);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use twox_hash::XxHash3_64;
 
-/// A value is large from this size on, in bytes, if it also has this multiple of its key's size. The copy of the key then
-/// adds a few per cent at most.
+/// The minimum size of a large value: in bytes, and as a multiple of its key's size. Both must be reached, so that a
+/// copy of the key adds a few per cent at most.
 const LARGE_VALUE_BYTES: usize = 8 * 1024;
 const LARGE_VALUE_PER_KEY_BYTE: usize = 32;
 

@@ -13,7 +13,7 @@ use crate::{
     store::entry::Entry,
 };
 
-/// The changes of deadlines that a shard remembers. More of them during an optimistic read make it try again.
+/// The number of deadline changes that a shard remembers. An optimistic read retries if more happen while it runs.
 const RETIMED_MAX: usize = 64;
 
 /// The entry that a write leaves.

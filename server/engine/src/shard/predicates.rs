@@ -77,8 +77,8 @@ impl Shard {
 
     /// Returns due entries of `range`, among them the first [`TRANSACTION_OPERATIONS_MAX`] in byte order.
     ///
-    /// Few keys may be due in a large range, or very many in the shard. So the search steps through the due entries and
-    /// through the range in turns, and the shorter way gives the result.
+    /// A large range may have few due keys, and the shard may have very many outside the range. So the search scans the
+    /// due entries and the range alternately, and uses the scan that ends first.
     fn search_due<'a>(&'a self, range: &'a KeyRange, now: LogTime) -> Vec<Entry<'a>> {
         let (mut by_deadline, mut by_key) = (Vec::new(), Vec::new());
         let mut in_range = None;

@@ -11,7 +11,7 @@ use crate::{
     store::entry::Entry,
 };
 
-/// The number of due entries that a read scans without a look at the size of its range.
+/// Up to this many due entries, a read scans them without checking the size of its range.
 const FEW_DUE_ENTRIES: usize = 4;
 
 impl Shard {

@@ -28,7 +28,7 @@ const LEGACY_SESSION_KEYS_MAX: usize = 1024;
 /// The number of sessions and keys after which a page of renewals ends.
 const RENEWALS_PAGE: usize = 2_048;
 
-/// A key counts once more in that page for each such number of bytes.
+/// A long key counts as one more item of a renewal page for each multiple of this size, in bytes.
 const RENEWAL_KEY_BYTES: usize = 128;
 
 impl Shard {
@@ -186,7 +186,8 @@ impl Shard {
         leaving.map_or(Ok(()), |write| Err(Refusal::Inapplicable { write, error }))
     }
 
-    /// Notes a transaction that may add keys to local sessions. With `has_other_shards` they are not local any more.
+    /// Records that a transaction may add keys to local sessions. If it `has_other_shards`, those sessions stop being
+    /// local.
     pub(super) fn use_local_sessions(&mut self, predicates: &Predicates, has_other_shards: bool) {
         for condition in &predicates.conditions {
             if let ValueTest::SessionAlive(session) = condition.test

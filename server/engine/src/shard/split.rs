@@ -18,7 +18,7 @@ pub(super) const READERS_WAIT_MAX: Duration = Duration::from_mins(10);
 /// The entries that one command examines or deletes. Their shard is locked for about a millisecond.
 pub(super) const STEP_ENTRIES: usize = 1024;
 
-/// The expiring entries among which one command looks for leftovers. It takes a few milliseconds.
+/// The number of expiring entries that one command checks for leftovers. The check takes a few milliseconds.
 const SHELVING_STEP_ENTRIES: usize = 65_536;
 
 /// What a shard knows of the splits that it takes part in.
@@ -91,8 +91,8 @@ impl Shard {
         self.outcomes.sizes().unpartitioned
     }
 
-    /// The memory of the outcomes that another shard has too, in bytes. Only that shard pays for them from the budget
-    /// for outcomes, so that a split takes no room from new ones.
+    /// The memory of the outcomes that another shard also stores, in bytes. They count only against that shard's
+    /// outcome budget, so that a split does not reduce the room for new outcomes.
     pub(super) fn copied_outcome_bytes(&self) -> u64 {
         if self.is_unconfirmed() {
             self.outcomes.sizes().noted
@@ -320,7 +320,8 @@ impl Shard {
         Some(Reply::Finalized)
     }
 
-    /// The own budget for outcomes of both shards. Each has all outcomes without a note, and must not be full with them.
+    /// The outcome budget of the parent and of the child after the split. Both keep every outcome that lacks a note,
+    /// and those outcomes must not fill the budget.
     pub(super) fn budget_after(&self, run: &Outgoing) -> u64 {
         let sizes = self.outcomes.sizes();
         // Notes show that the nodes admit the outcomes. The budget then only limits the change log.

@@ -51,7 +51,7 @@ pub(super) struct SplitCopy {
 enum Scan {
     /// The last key that was examined.
     After(Option<Key>),
-    /// The last outcome that was examined. All keys were.
+    /// All keys are scanned. Holds the last outcome that was scanned, if any.
     AfterOutcome(Option<TransactionId>),
     Done,
 }

@@ -28,7 +28,8 @@ use super::Shard;
 /// The number of expired attempts, and of expired outcomes, that one command removes.
 const EXPIRED_PER_COMMAND_MAX: usize = 64;
 
-/// The number of each that an accounted `Forget` removes. That locks the shard for some milliseconds.
+/// The most expired attempts, and the most expired outcomes, that an accounted `Forget` removes. The removal locks the
+/// shard for some milliseconds.
 const BACKLOG_PER_COMMAND_MAX: usize = 8_192;
 
 impl Shard {

@@ -179,7 +179,8 @@ impl Shard {
         holder.map_or(Reply::Ack, |holder| Reply::Busy { holder })
     }
 
-    /// Removes the keys of `range` that are due at the steady time `due_by`. Returns an attempt that has kept one.
+    /// Removes the keys of `range` that are due at the steady time `due_by`. Returns an attempt whose lock has
+    /// prevented a removal, if any.
     ///
     /// The removal passes the locks that are not granted yet. Otherwise two rounds would wait for each other.
     fn expire_for_view(
@@ -376,7 +377,8 @@ impl Shard {
         }
     }
 
-    /// Returns a function that limits the life of an entry of a view to that of the session which it had at `opened`.
+    /// Returns a function that caps the deadline of a view's entry by the session that the entry belonged to at
+    /// `opened`.
     fn as_copy<'a>(
         &'a self,
         changes: Changes<'a>,

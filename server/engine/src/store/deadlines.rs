@@ -16,7 +16,7 @@ const FAN_OUT: usize = 32;
 /// The levels of the tree. The top one has a node for each 32,768 deadlines, and is scanned.
 const LEVELS: usize = 4;
 
-/// Stands in the tree for a shelved deadline, and on the shelf for all others.
+/// The placeholder for an absent deadline: in the tree if the deadline is shelved, and on the shelf if it is not.
 const NEVER: LogTime = LogTime(u64::MAX);
 
 /// An array of deadlines.

@@ -45,7 +45,7 @@ struct Generation {
     counter: u64,
     /// `None` for a key that was absent.
     images: BTreeMap<ImageKey, Option<BeforeImage>>,
-    /// The time to live of the session that an image's value has left, by the counter of its version.
+    /// The time to live of the former session of each image's value, keyed by the value's version counter.
     session_ttls: BTreeMap<u64, Ttl>,
 }
 
@@ -226,7 +226,8 @@ impl<'a> Changes<'a> {
         self.of.all.range(self.first..)
     }
 
-    /// Returns a lookup, by the counter of a version, of the time to live of a session that the value has left since.
+    /// Returns a lookup from a value's version counter to the time to live of its former session. It covers the values
+    /// that have left a session since the view opened.
     pub(crate) fn session_ttls(self) -> impl Fn(u64) -> Option<Ttl> + use<'a> {
         let tables = self.generations().map(|one| &one.session_ttls);
         let tables: Vec<_> = tables.filter(|table| !table.is_empty()).collect();
@@ -287,10 +288,10 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// Finds the first entries of a view in ever shorter rests of one range.
+/// Repeatedly finds a view's first entry in a range that shrinks between the calls.
 ///
-/// It searches a generation again only once the range has passed that generation's next image. So many rows do not
-/// multiply the cost of many generations.
+/// A generation is searched again only after the range has passed its next image. This avoids a search of every
+/// generation for every row.
 pub(crate) struct Seeker<'a> {
     of: &'a Generations,
     reverse: bool,

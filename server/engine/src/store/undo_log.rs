@@ -35,7 +35,8 @@ struct BeforeImages<K, V> {
     snapshot: Weak<()>,
     /// The before-images of all keys that have changed; `None` for keys that were absent.
     entries: BTreeMap<K, Option<V>>,
-    /// The memory of the before-images, in bytes. Absent keys are not counted: each has an entry in the map, which is.
+    /// The memory of the before-images, in bytes. Images of absent keys are excluded, since their entries in the map
+    /// are already counted.
     bytes: u64,
     /// The last key that the snapshot will not read again.
     passed: Option<K>,

@@ -286,8 +286,9 @@ impl Coordinator {
         effects
     }
 
-    /// The time until the next attempt expires, and for which its shards remember it. One over several shards never
-    /// waits for a lock, so it needs no long timeout. With a client's id the time also covers other copies of the request.
+    /// The time until the next attempt expires. Its shards remember it that long. An attempt over several shards never
+    /// waits for a lock, so it needs no long timeout. With a client's id the time also covers other copies of the
+    /// request.
     fn time_of_attempt(&self) -> Duration {
         if self.is_within_one_shard() || self.transaction.retain_outcome {
             return self.attempt_ttl;

@@ -55,12 +55,13 @@ pub(crate) fn record_bytes(participants: usize) -> u64 {
 pub(crate) enum Lifetime {
     /// [`OUTCOME_KEPT`], for a transaction with a client's id.
     Retained,
-    /// As long, for an abort by id. It has room of its own, so that clients can settle unknown outcomes while the budget
-    /// is full.
+    /// The lifetime of an abort by id, equal to that of a retained outcome. These aborts have a separate budget, so
+    /// that clients can settle unknown outcomes while the outcome budget is full.
     AbortedById,
     /// Until its attempts expire.
     Short,
-    /// As long, for a commit that sets no value. It has more room, so that clients can free a full memory.
+    /// Like `Short`, for a commit that sets no value. Such commits get more room, so that clients can delete keys when
+    /// memory is full.
     ShortDelete,
 }
 
@@ -196,7 +197,7 @@ pub(crate) struct Sizes {
     pub(crate) aborts: u64,
     /// The other outcomes of transactions with a client's id, if they have a note.
     pub(crate) noted: u64,
-    /// The same without a note.
+    /// The outcomes of transactions with a client's id that lack a note, except aborts by id.
     pub(crate) unnoted: u64,
     /// All other records.
     pub(crate) short_lived: u64,
@@ -316,7 +317,7 @@ impl Outcomes {
         sizes.aborts + sizes.noted + sizes.unnoted + sizes.short_lived
     }
 
-    /// The same by the kind of record.
+    /// The memory of the records by their kind.
     pub(crate) fn sizes(&self) -> Sizes {
         self.sizes
     }

@@ -136,7 +136,8 @@ pub(crate) fn row_bytes(key: &[u8], value: &[u8]) -> u64 {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PageShare {
     pub(crate) keys: usize,
-    /// Partitions, and keys without one. Only these are spread evenly among the shards.
+    /// The number of groups. A group is a partition, or a key outside any partition. Only groups are spread evenly
+    /// among the shards.
     pub(crate) groups: usize,
     pub(crate) bytes: u64,
 }

@@ -26,7 +26,7 @@ const TARGETS: [(&str, &str); 15] = [
 /// The module of a cluster's node.
 const NODE: &str = "trandb_cluster::node::";
 
-/// A filter may name these modules of [`NODE`] without their folder. These are the names, each with its module.
+/// The short names that a filter may use for modules of [`NODE`], each with the module's path.
 const NODE_MODULES: [(&str, &str); 15] = [
     ("bootstrap_client", "membership::bootstrap_client"),
     ("catch_up", "replicas::catch_up"),
@@ -64,7 +64,7 @@ fn split(directive: &str) -> (&str, &str) {
     directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len()))
 }
 
-/// Returns the same directive for each target that it means in another crate or folder.
+/// Returns a copy of `directive` for each matching target in another crate or folder.
 fn aliases(directive: &str) -> impl Iterator<Item = String> {
     let (name, level) = split(directive);
     let in_folders = NODE_MODULES.iter().filter_map(move |(short, module)| {

@@ -1,6 +1,6 @@
 //! Notices voters that respond, but stay behind their leader on this node.
 //!
-//! A number of entries tells little, since an entry has any size. So the lag is measured in rounds of probes.
+//! The lag is measured in probe rounds. The number of missing entries would say little, since entries vary in size.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
