@@ -88,7 +88,7 @@ impl Balancer {
         }
     }
 
-    /// Returns the endpoint after `failed`. Later calls leave `failed` too.
+    /// Returns the endpoint after `failed`. Later calls avoid `failed` too.
     pub(crate) fn fail_over(&self, failed: usize) -> usize {
         let (mut state, next) = (self.state(), (failed + 1) % self.len());
         if self.spreads {

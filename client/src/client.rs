@@ -106,8 +106,8 @@ impl Client {
         Ok(self.cluster_overview().await?.report.status)
     }
 
-    /// Like [`cluster`](Self::cluster), with the problems of all nodes and the removed nodes that still have
-    /// a part.
+    /// Like [`cluster`](Self::cluster), with the problems of all nodes and the removed nodes that may still vote or
+    /// hold data.
     pub async fn cluster_overview(&self) -> Result<ClusterOverview, Error> {
         let request = read_request(Method::GET, "/cluster")?;
         self.send(None, Effect::Read, request, response::parse_cluster)

@@ -255,7 +255,8 @@ impl Error {
         Self::not_sent(Kind::OutcomeExpired, Effect::IdempotentWrite).with_transaction(id)
     }
 
-    /// Marks a write whose next call would have another id. It is not retryable while its outcome is unknown.
+    /// Marks a write whose id the client has generated. Another call would get a new id, so the error is not retryable
+    /// while the outcome is unknown.
     pub(crate) fn with_drawn_id(mut self) -> Self {
         self.0.has_drawn_id = true;
         self
@@ -267,7 +268,7 @@ impl Error {
         self
     }
 
-    /// Adds the server's latest error to the message, unless this error is one of the server's.
+    /// Adds the server's latest error to the message, unless this error itself comes from the server.
     pub(crate) fn with_server_problem(mut self, problem: Option<Box<Problem>>) -> Self {
         self.0.server_problem = problem.filter(|_| self.problem().is_none());
         self

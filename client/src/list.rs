@@ -121,8 +121,10 @@ impl List {
         self
     }
 
-    /// Gives each listed key of a session at most the session's time to live, as a snapshot does. It is the time that a
-    /// copy of the key needs. Only listings without values have it, and a cluster from protocol version 12 on.
+    /// Gives each listed key of a session at most the session's time to live, as a snapshot does. A copy of the key
+    /// needs that time to live.
+    ///
+    /// The option applies only to listings without values. A cluster needs protocol version 12 or later.
     pub fn session_ttl(mut self) -> Self {
         self.session_ttl = true;
         self

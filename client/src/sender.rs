@@ -53,7 +53,8 @@ pub(crate) struct Sender {
 /// Within this time a proxy may have given up on one node, and sent a copy of the request to another.
 const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Marks a response if an earlier attempt may still reach the server: one of this call, or one of a proxy.
+/// Marks a response if an earlier copy of the request may still reach the server. This call or a proxy may have sent
+/// that copy.
 #[derive(Clone, Copy)]
 pub(crate) struct FollowsOpenAttempt;
 

@@ -96,7 +96,7 @@ pub const TRANSACTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// Longest timeout of a transaction. Longer ones are reduced to it.
 pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 
-/// Largest value that an event of a watch contains, in bytes (64 KiB). Of a larger one it has the size.
+/// Largest value that an event of a watch contains, in bytes (64 KiB). For a larger value the event has only the size.
 pub const WATCH_VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// Longest silence of a watch. A heartbeat follows.

@@ -44,7 +44,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// What has become of a database's data between two looks at it.
+/// The fate of a database's data between two observations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// It is the same database, and it has lost nothing.
@@ -56,7 +56,7 @@ pub(crate) enum Fate {
     Recovered,
     /// It is another database, or it has lost all its data.
     Replaced,
-    /// One of the two had no id.
+    /// One of the two observations has no database id.
     Unknown,
 }
 
@@ -73,7 +73,7 @@ impl Database {
         Ok(Self::from(&overview))
     }
 
-    /// What a later comparison needs of this look.
+    /// Returns a copy with only the present run, which is enough for a later comparison.
     pub(crate) fn without_earlier_runs(&self) -> Self {
         let runs = self.runs.iter().take(1).cloned().collect();
         Self {
@@ -82,7 +82,8 @@ impl Database {
         }
     }
 
-    /// Compares the database with an `earlier` look at it. A node whose view is out of date shows fewer recoveries.
+    /// Compares the database with an `earlier` observation of it. A node whose view is out of date shows fewer
+    /// recoveries.
     pub(crate) fn fate_since(&self, earlier: &Self) -> Fate {
         match (&self.id, &earlier.id) {
             (Some(id), Some(earlier_id)) if id != earlier_id => Fate::Replaced,
@@ -100,8 +101,9 @@ impl Database {
         }
     }
 
-    /// Like [`fate_since`](Self::fate_since), for the look in a mirror's state. The state of an earlier release does
-    /// not tell whether a recovery came before its copy, so every recovery counts.
+    /// Like [`fate_since`](Self::fate_since), for the observation stored in a mirror's state.
+    ///
+    /// The state of an earlier release does not tell whether a recovery came before its copy, so every recovery counts.
     pub(crate) fn fate_since_copy(&self, copied: &Self) -> Fate {
         match self.fate_since(copied) {
             Fate::Unknown if self.recoveries > 0 => Fate::Recovered,

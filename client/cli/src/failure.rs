@@ -73,7 +73,7 @@ impl Exit {
         }
     }
 
-    /// The code that is reported if there is none of the server's.
+    /// The error code to report if the server has not sent a code.
     const fn name(self) -> &'static str {
         match self {
             Self::KeyNotFound => "key_not_found",

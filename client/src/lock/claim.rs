@@ -114,7 +114,8 @@ impl<'a> Claim<'a> {
                 },
                 Ok(None) if unsettled.is_some() => unsettled = None,
                 Err(error) if error.may_be_sent_again() => {
-                    // Such a key would last as long as this waiter renews its session. Any other key expires.
+                    // The put may have created the key. Under a session that key would last as long as this waiter
+                    // renews the session. Without a session it expires.
                     if error.outcome() == Outcome::Unknown && self.session().is_some() {
                         unsettled = unsettled.or(error.transaction_id());
                     }

@@ -61,7 +61,7 @@ pub struct Lock {
     session: Option<Session>,
     /// Whether a renewal has found the key gone or replaced. The lease may outlast that.
     is_lost: AtomicBool,
-    /// The last time at which the key was seen. The renewals of a session do not look at it.
+    /// The last time at which the key was seen. The renewals of a session do not check the key.
     seen_at: Mutex<Moment>,
     acquired_at: tokio::time::Instant,
 }

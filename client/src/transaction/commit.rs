@@ -262,8 +262,8 @@ impl Client {
         let Some(written) = batch.iter().filter_map(|it| Key::new(&it.key).ok()).max() else {
             return Ok(());
         };
-        // A transaction needs an operation. This check takes no lock, and a token that may write a key may check
-        // its extension.
+        // A transaction needs an operation. This check takes no lock, and a token that may write a key may check any
+        // longer key with that prefix.
         let key = Key::new(&format!("{written}\0")).unwrap_or(written);
         let operations = TransactionOps {
             checks: vec![Check { key, version: None }],

@@ -77,7 +77,7 @@ fn to_request(checks: Vec<Condition>, writes: FoldedWrites) -> (TransactionOps, 
 
 /// Whether the failed check is among `reads`, the first checks of its request.
 fn is_among(failure: &CheckFailure, reads: &[Condition]) -> bool {
-    // A request that has only checks of versions gets failures without a place.
+    // If a request checks only versions, its failures have no `at`.
     let Some(at) = &failure.at else {
         return reads.iter().any(
             |read| matches!(read, Condition::Version(key, _) if failure.key.as_ref() == Some(key)),

@@ -25,7 +25,8 @@ use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::re
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
-/// The delay doubles at most this often while the present keys are cut off. Each beginning pauses their writers.
+/// The maximum number of times that the delay doubles while the transfer of the present keys keeps breaking off. Each
+/// new transfer pauses the writers of those keys.
 const RESTART_DOUBLINGS_MAX: u32 = 6;
 
 /// A request for a watch, made by [`Client::watch`] or [`Client::watch_key`].
@@ -111,8 +112,8 @@ impl Client {
         self.watch_selection(format!("prefix={}", path::encode(&prefix.into())))
     }
 
-    /// Watches one key, and no longer key that starts with it. Awaiting the result fails with the
-    /// [code](Error::code) `invalid_query` if `key` is not a legal key.
+    /// Watches exactly one key, rather than a prefix. Awaiting the result fails with the [code](Error::code)
+    /// `invalid_query` if `key` is not a legal key.
     pub fn watch_key(&self, key: impl AsRef<str>) -> Watch {
         self.watch_selection(format!("key={}", path::encode(key.as_ref())))
     }

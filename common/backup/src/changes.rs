@@ -38,7 +38,7 @@ pub enum Change {
 /// A committed transaction or write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// The time of its commit. It is not earlier than that of any transaction before it.
+    /// The time of the commit. Commit times never decrease from one transaction to the next.
     pub time: u64,
     /// One change for each key.
     pub changes: Vec<(Key, Change)>,
@@ -60,7 +60,7 @@ impl Transaction {
 pub struct Position {
     /// The id after which a watch continues.
     pub cursor: String,
-    /// No later transaction has an earlier time, unless the clock steps.
+    /// A lower bound for the times of all later transactions, unless the clock steps.
     pub time: u64,
     /// The same instant on the clock by which the database's keys expire; `None` if the database does not tell it.
     pub steady_time: Option<u64>,

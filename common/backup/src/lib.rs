@@ -22,7 +22,8 @@ mod invalid;
 #[cfg(test)]
 mod tests;
 
-/// The key that a restore keeps in its target until it is complete. Such a database displaces no backup.
+/// The key that a restore keeps in its target until the restore is complete. Backups of a database with this key never
+/// displace older backups.
 pub const RESTORE_KEY: &str = "trandb/restore";
 
 const MAGIC: &[u8] = b"trandb backup 2\n";

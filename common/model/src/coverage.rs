@@ -1,4 +1,4 @@
-//! Names the parts of the API that a run has used, so that a test can tell which ones no run has.
+//! Names the parts of the API that a run has used, so that a test can find the parts that no run covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,7 +81,7 @@ pub fn of_history(history: &History) -> BTreeSet<String> {
             uses.push((Feature::Snapshots, watch.request.keys.clone()));
         }
     }
-    // One of the many keys stands for all of them.
+    // Of the keys under `w/m/` (`Feature::ManyKeys`), the first key represents all.
     let changes = history.events.iter().flat_map(|event| &event.changes);
     let keys = changes
         .map(|change| change.row.key.as_str())
@@ -111,7 +111,7 @@ pub fn of_history(history: &History) -> BTreeSet<String> {
     names
 }
 
-/// The features of a call that has done what it is for, each with the keys that it was used on.
+/// The features that a call has successfully exercised, each with the keys that it was used on.
 fn uses(record: &Record) -> Vec<(Feature, Range)> {
     let all = || Range::prefix(PREFIX);
     let mut uses = match (&record.request.call, &record.reply) {
@@ -187,7 +187,7 @@ fn uses_of_transaction(transaction: &Transaction) -> Vec<(Feature, Range)> {
                 .map(|(feature, _)| (feature, write.keys())),
         );
     }
-    // The many keys lie in the ranges and snapshots of all other keys.
+    // The keys of `ManyKeys` share ranges and snapshots with all other keys, so count the whole prefix.
     uses.extend(
         (transaction.writes.len() > 100).then(|| (Feature::ManyKeys, Range::prefix(PREFIX))),
     );

@@ -1,4 +1,4 @@
-//! A shard that stays down, and a bystander who needs only the others.
+//! A shard that stays down, and a *bystander*: a client that needs only the other shards.
 
 use std::{fmt, time::Duration};
 

@@ -360,7 +360,8 @@ impl<'a, D: Backend> Driver<'a, D> {
         if self.environment.has_small_budgets {
             self.delete_all_keys().await;
         }
-        // With the range it conflicts with every write, so that its event is the last one in a cluster too.
+        // Deleting the range makes this transaction conflict with every write. So its event comes last, even in a
+        // cluster.
         let mut writes =
             Vec::from_iter(has_ranges.then(|| Write::DeleteRange(Range::prefix(PREFIX))));
         writes.extend(Generator::watched_keys().map(|key| Write::Put(key, END.into(), None, None)));

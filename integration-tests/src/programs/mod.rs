@@ -75,7 +75,7 @@ pub fn on_single_server(mut scenario: Scenario) -> Scenario {
         // These locks are in no log, but a snapshot on the disk would keep them for ever.
         scenario.lock_contention.clear();
     }
-    // A run without other faults must answer every request, and stays so.
+    // A run without shard faults must answer every request, so it gets no short pages either.
     if !scenario.shard_faults.is_empty() && rng.bool() {
         scenario.shard_faults.short_page_percent = 30;
     }

@@ -1,4 +1,4 @@
-//! What a run records.
+//! The instruments that record a run.
 
 use std::sync::{Arc, OnceLock};
 

@@ -54,7 +54,7 @@ pub(super) struct Process {
     maintenance: JoinSet<()>,
 }
 
-/// What outlasts a process.
+/// The state that outlasts a process.
 struct Machine<'a> {
     scenario: &'a Scenario,
     instrumentation: &'a Instrumentation,
@@ -72,7 +72,7 @@ pub(super) struct SingleServer<'a> {
     port: Port,
 }
 
-/// The clients' way to whichever process runs.
+/// The clients' access to the currently running process.
 #[derive(Clone, Default)]
 pub(super) struct Port {
     /// `None` while the server is down.

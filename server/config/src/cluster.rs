@@ -133,8 +133,8 @@ impl ClusterFlags {
         NonZeroU8::new(self.replicas.unwrap_or(founders.clamp(3, 5))).unwrap_or(NonZeroU8::MIN)
     }
 
-    /// Returns the default of `--shards`: the least power of two that gives each founder a replica. Further shards
-    /// on the same nodes would only make transactions and ranges dearer.
+    /// Returns the default of `--shards`: the least power of two that gives each founder a replica. Further shards on
+    /// the same nodes would only make transactions and ranges more expensive.
     pub(crate) fn default_shards(&self) -> NonZeroU16 {
         let founders = self.bootstrap_expect.unwrap_or_default();
         let shards = u16::from(founders.div_ceil(self.founding_replicas().get()));

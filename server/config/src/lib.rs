@@ -275,8 +275,8 @@ pub struct Config {
 /// `docs/reference/performance.md`.
 pub const SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("not 0");
 
-/// The logs for which a node without `--shards` reserves memory, at least. It may join a cluster that has more shards
-/// than it would found.
+/// The minimum number of Raft logs for which a node without `--shards` reserves memory. The node may join a cluster
+/// with more shards than its own default.
 const RESERVED_LOGS_MIN: NonZeroU16 = NonZeroU16::new(4).expect("not 0");
 
 impl Config {

@@ -78,7 +78,7 @@ async fn prepared_writers(
     }
 }
 
-/// Returns the attempts that `homes` have committed. It lacks only those that all participants have finalized.
+/// Returns the attempts that `homes` have committed, except for attempts that all participants have finalized.
 async fn unfinalized_commits(
     shards: &impl Shards,
     homes: BTreeSet<ShardId>,

@@ -14,9 +14,9 @@ const EVENT_END: &[u8] = b"\n\n";
 /// The part of some events that may be sent.
 #[derive(Debug)]
 pub enum Chunk {
-    /// All of them.
+    /// All events.
     Whole(Bytes),
-    /// The first ones, which need no room. The stream must end after them, and its client resumes from there.
+    /// The first events, which need no room. The stream must end after them, and its client resumes from there.
     Last(Bytes),
 }
 

@@ -305,7 +305,8 @@ fn error_response(status: u16, codes: &[ErrorCode], outcome: &Value) -> Value {
         }
         _ => {}
     }
-    // Beside the reference, the limits bind a validator, and a generated client still has one type for all errors.
+    // The constraints are placed next to the `$ref`. Validators then enforce them, and a generated client still has one
+    // type for all errors.
     let schema = json!({ "$ref": "#/components/schemas/Problem", "properties": fields, "required": required });
     json!({
         "description": lines.collect::<Vec<_>>().join("\n"),

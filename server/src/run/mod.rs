@@ -181,7 +181,8 @@ async fn serve_on_disk(
     }
     tokio::spawn(snapshots.run());
     let database = Database::new(shards.clone(), context).with_identity(id, runs.clone());
-    // Their coordinators ended with the previous process. Their locks would delay the first requests.
+    // The coordinators of undecided transactions ended with the previous process. The locks of those transactions would
+    // delay the first requests.
     database.resolve_all().await;
     let served = serve_database(
         config,

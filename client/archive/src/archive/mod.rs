@@ -327,7 +327,8 @@ impl Archive {
     }
 }
 
-/// The manifest of a chain that lacks one. Its database is unknown, so no gap beside it counts as harmless.
+/// Derives a manifest for a chain whose manifest is missing. The chain's database is unknown, so every gap next to the
+/// chain counts as a possible loss of data.
 fn derive_manifest(previous: &ListedChain, chain: &Chain) -> Manifest {
     let end = previous.chain.end().ok().flatten();
     Manifest {

@@ -23,7 +23,7 @@ pub(crate) struct SegmentWriter {
 struct OpenSegment {
     file: GrowingFile,
     encoder: Encoder,
-    /// The age of the archive at its beginning.
+    /// The age of the archive at the beginning of this segment.
     began_at: u64,
     bytes: usize,
 }

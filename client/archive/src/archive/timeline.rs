@@ -28,7 +28,7 @@ pub struct Period {
     pub first: Time,
     /// The last moment.
     pub last: Time,
-    /// What lies between the previous period and this one; `None` for the first one.
+    /// The break between the previous period and this period; `None` for the first period.
     pub after: Option<Break>,
 }
 

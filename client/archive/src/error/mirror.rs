@@ -4,7 +4,7 @@ use trandb_client::Key;
 
 use crate::digest::keys;
 
-/// The advice when the target may hold what no other database has.
+/// The advice when the target may hold data that no other database has.
 const LAST_COPY: &str = "The mirror keeps its moment, which may be the last copy of that data: save it with `trandb backup`, \
                          or switch over with `trandb mirror promote`";
 
@@ -28,7 +28,7 @@ pub enum MirrorError {
         "the target mirrors the prefix {0:?}: name that with --prefix, or end that mirror with `trandb mirror promote`"
     )]
     OtherPrefix(String),
-    /// The source has lost no data, but its changes.
+    /// The source still has its data, but has dropped changes that the mirror lacks.
     #[error(
         "GAP: the source no longer has the changes that the mirror lacks. The mirror keeps its moment. --start-over \
          replaces its keys with the present ones of the source"
@@ -93,7 +93,7 @@ pub enum MirrorError {
     /// The database has no state.
     #[error("this database is no mirror, or is promoted already")]
     NoMirror,
-    /// The target holds no moment yet.
+    /// The target is not yet a complete copy of the source.
     #[error(
         "the keys of the mirror are not those of one moment: it is in the middle of a copy or of a large transaction, or \
          its source is incomplete"

@@ -157,7 +157,7 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
         match self {
-            // A snapshot that was lost, or the changes during a copy.
+            // A snapshot was lost, or the changes during a copy were dropped.
             Self::Database(error) if error.code() == Some("cursor_expired") => true,
             Self::Database(error) | Self::Target(error) => {
                 error.is_retryable() || error.outcome() == trandb_client::Outcome::Unknown

@@ -17,7 +17,8 @@ pub enum RestoreError {
     /// A resume has found the record of another restore.
     #[error("the unfinished restore is of other keys, as of {0}: a resume would mix the two")]
     OtherOrigin(Time),
-    /// A resume has found a key with another value, or without a record keys that the origin lacks.
+    /// A resume has found other data in the target. Either a key has another value, or the target has no restore record
+    /// and has keys that the origin lacks.
     #[error("the database holds other data: {0}")]
     OtherData(String),
     /// The record has changed meanwhile.
@@ -26,7 +27,7 @@ pub enum RestoreError {
     /// The origin has a block that no transaction can write.
     #[error("the backup has an invalid block: {0}")]
     InvalidBlock(trandb_client::InvalidTransaction),
-    /// The origin is the copy of a mirror that held no moment.
+    /// The origin is the copy of a mirror that was incomplete.
     #[error(
         "the backup is that of a mirror in the middle of a copy or of a large transaction, so keys may be missing"
     )]
@@ -41,7 +42,7 @@ pub enum RestoreError {
     Differs {
         /// The count and the digest of the origin.
         expected: String,
-        /// Those of the target.
+        /// The count and the digest of the target.
         found: String,
     },
 }

@@ -12,7 +12,7 @@ use trandb_backup::changes::Position;
 
 use crate::{archive::chain::Chain, error::Error, files::blocking};
 
-/// The number of blocks of a base that one call reads. A follower that stops waits for no more.
+/// The number of blocks of a base that one call reads. This bounds the wait of a follower that is stopping.
 const BLOCKS_PER_CALL: usize = 64;
 
 /// The size of a file and its time of change.

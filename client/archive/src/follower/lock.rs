@@ -47,7 +47,7 @@ impl LockedArchive {
             let held =
                 check_name(&lock, &archive.lock_path()).map_err(Error::at(archive.lock_path()));
             let result = held.and_then(|()| work(&archive));
-            // The lock comes first, so that it is free once the last write has ended.
+            // Drop the lock first, so that it is already free when the last write counts as ended.
             drop((lock, running));
             result
         })

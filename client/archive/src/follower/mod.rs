@@ -67,7 +67,7 @@ pub struct Follower {
     memory: Mutex<Memory>,
 }
 
-/// What a follower remembers from one attempt to the next.
+/// The state that a follower keeps from one attempt to the next.
 #[derive(Debug, Default)]
 struct Memory {
     /// The age of the archive, as far as it is saved.
@@ -76,7 +76,7 @@ struct Memory {
     saved: Option<(Chain, u64)>,
     /// Whether the database was seen empty, or with data of the archive.
     is_new: bool,
-    /// The time before which no successor is tried, since the last one has failed.
+    /// The earliest time to try the next chain again after a failure.
     next_base_at: Option<Instant>,
     /// The expired chains that were reported as kept.
     kept: BTreeSet<Time>,
@@ -252,7 +252,7 @@ impl Follower {
         if let (Some(_), Some(newest)) = (other_owner(), chains.last())
             && !matches!(self.place, Place::Endpoints(_))
         {
-            // A short restore may be over before this look.
+            // A short restore may be over before this check.
             let is_new = self.is_empty().await?
                 || self.is_being_restored().await?
                 || Sample::of(archive, &newest.chain)
@@ -270,7 +270,8 @@ impl Follower {
         }
     }
 
-    /// Guesses whether the database is that of a chain which names none, or its successor.
+    /// Guesses whether `chain` belongs to this database or its predecessor. Used if the chain does not name its
+    /// database.
     async fn resembles(&self, archive: &LockedArchive, chain: &Chain) -> Result<bool, Error> {
         if self.place == Place::ServerInMemory
             || self.is_empty().await?
@@ -282,7 +283,7 @@ impl Follower {
         Ok(sample.is_empty() || sample.has_key_in(&self.client).await?)
     }
 
-    /// Whether the database has no keys, apart from the two of the tools.
+    /// Whether the database has no keys, apart from the two bookkeeping keys of restores and mirrors.
     async fn is_empty(&self) -> Result<bool, Error> {
         let first = self.client.list("").limit(3).await?.keys;
         Ok(first.iter().all(|listed| is_bookkeeping(&listed.key)))
@@ -462,7 +463,7 @@ impl Follower {
     }
 }
 
-/// Reports an error after which a chain that has `reached` a time cannot go on. Returns any other error.
+/// Reports a gap or damage, which ends the chain at the time `reached`. Returns any other error.
 fn report_end_of_chain(error: Error, reached: Time, report: Report<'_>) -> Result<(), Error> {
     if error.is_gap() {
         report(Progress::Gap(reached));

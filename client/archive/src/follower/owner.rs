@@ -32,7 +32,7 @@ pub(super) fn other_owner(
             new.iter().any(|endpoint| old.contains(endpoint))
         }
         (_, Place::Endpoints(_)) => false,
-        // Each start of such a server is a loss of all data.
+        // A server without a data directory loses all data at each restart.
         (Place::ServerInMemory, Place::ServerInMemory) => true,
         (_, Place::ServerOnDisk | Place::ServerInMemory) => is_new,
     };

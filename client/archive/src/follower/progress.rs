@@ -1,4 +1,4 @@
-//! What a follower reports.
+//! The events that a follower reports.
 
 use std::fmt;
 

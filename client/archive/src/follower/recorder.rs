@@ -56,7 +56,7 @@ impl Recorder {
         self.changes.position()
     }
 
-    /// Records until the chain has passed `position`, which is one of another watch of the same database.
+    /// Records until the chain has passed `position`, which comes from another watch of the same database.
     pub(super) async fn record_beyond(&mut self, position: &Position) -> Result<(), Error> {
         let has_passed = |own: &Position| match own.steady_time.zip(position.steady_time) {
             // The margin covers the rounding of the two offsets.

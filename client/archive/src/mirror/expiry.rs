@@ -19,7 +19,8 @@ use crate::error::Error;
 const YEAR: Duration = Duration::from_hours(365 * 24);
 const POSTPONEMENT: Duration = YEAR.saturating_mul(50);
 
-/// A shorter time to live is not a postponed one, unless its mirror has stood still for years.
+/// The shortest time to live that counts as postponed. A postponed time to live falls below it only if its mirror has
+/// stood still for years.
 const POSTPONED_MIN: Duration = YEAR.saturating_mul(45);
 
 /// The difference between the times to live in source and target that a sweep leaves alone, in seconds.

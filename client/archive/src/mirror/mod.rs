@@ -42,7 +42,7 @@ use crate::{
 /// The number of conflicts in a row after which a mirror leaves its target to the process that causes them.
 const CONFLICTS_MAX: usize = 10;
 
-/// The time between two looks at whether a database has lost data or was restarted.
+/// The time between two checks whether a database has lost data or was restarted.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time between two pages of a sweep while changes are waiting.
@@ -64,7 +64,7 @@ pub struct Mirror {
     memory: Mutex<Memory>,
 }
 
-/// What a mirror remembers from one attempt to the next.
+/// The state that a mirror keeps from one attempt to the next.
 #[derive(Debug, Default)]
 struct Memory {
     /// Set until the copy has begun.
@@ -75,7 +75,7 @@ struct Memory {
     target: Option<Database>,
 }
 
-/// The wish to copy all keys again.
+/// The request to copy all keys again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartOver {
     /// The code of a [`MirrorError::Unconfirmed`].
@@ -158,7 +158,7 @@ impl Mirror {
             } else {
                 0
             };
-            // The next look at the target finds out what has happened to it.
+            // The next iteration inspects the target again, and finds out what has happened.
             match result {
                 Ok(()) => {}
                 Err(Error::Mirror(MirrorError::Overtaken)) if conflicts < CONFLICTS_MAX => {}
@@ -204,7 +204,7 @@ impl Mirror {
         self.memory().writer.get_or_insert_with(first).clone()
     }
 
-    /// Mirrors until a failure, or until one of the databases has changed in a way that needs a new look.
+    /// Mirrors until a failure, or until one of the databases has changed and must be inspected again.
     async fn attempt(&self, target: &mut Target<'_>, report: Report<'_>) -> Result<(), Error> {
         let source = Database::of(&self.source).await?;
         check_are_distinct(
@@ -386,8 +386,10 @@ impl Mirror {
         }
     }
 
-    /// Whether the target has lost data, was restarted or has learned to hold keys, or the source is another process
-    /// than the state names, or a restore of the source has begun or ended.
+    /// Whether the databases must be inspected again.
+    ///
+    /// That is the case if the target has lost data, was restarted, or has gained support for held keys. It is also the
+    /// case if the source was restarted, or if a restore of the source has begun or ended.
     async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
         let (source, state) = (

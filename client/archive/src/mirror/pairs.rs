@@ -32,7 +32,7 @@ pub(super) enum Pair<T> {
 
 type Rows<T> = Box<dyn Stream<Item = Result<T, Error>> + Send + Unpin>;
 
-/// The pairs of two streams in byte order, without the keys of the tools.
+/// The pairs of two streams in byte order, without the bookkeeping keys.
 pub(super) struct Pairs<T> {
     source: Side<T>,
     target: Side<T>,

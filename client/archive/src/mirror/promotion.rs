@@ -82,10 +82,10 @@ pub async fn release_keys(client: &Client) -> Result<(), Error> {
 }
 
 /// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,
-/// and leaves the state, if that mirror held no moment.
+/// and leaves the state, if that mirror was incomplete.
 pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
     let entry = match client.get(STATE_KEY).await {
-        // The restore has not written the key then.
+        // If the token may not read the key, the restore has not written it either.
         Err(error) if error.code() == Some("forbidden") => None,
         entry => entry?,
     };

@@ -41,7 +41,7 @@ pub struct MirrorState {
     /// Set while the target has a part of the changes between the cursor and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) partial_until: Option<u64>,
-    /// Whether the source is itself a mirror, which held no moment at the cursor.
+    /// Whether the source is itself a mirror, which was incomplete at the cursor.
     #[serde(default)]
     pub(super) is_source_incomplete: bool,
     /// Whether the source was being restored at the cursor.
@@ -74,8 +74,7 @@ pub(super) struct Promotion {
 /// The process that writes a mirror.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Writer {
-    /// One more than that of the process before it. A state with a lower term is one that a crash of the target has
-    /// brought back.
+    /// The previous writer's term plus one. A state with a lower term has been brought back by a crash of the target.
     pub(super) term: u64,
     pub(super) id: String,
 }
@@ -121,7 +120,8 @@ impl MirrorState {
         Time(self.time)
     }
 
-    /// Whether the keys beside this state were those of one moment. The regular backups of a server read the same fields.
+    /// Whether the mirrored keys matched one moment of the source when this state was written. The regular backups of a
+    /// server read the same fields.
     pub fn is_consistent(&self) -> bool {
         self.cursor.is_some()
             && self.partial_until.is_none()
@@ -129,7 +129,7 @@ impl MirrorState {
             && !self.is_source_being_restored
     }
 
-    /// Takes note of the value that a key has in the source. Only [those of the tools](is_bookkeeping) matter.
+    /// Takes note of the value that a key has in the source. Only [bookkeeping keys](is_bookkeeping) matter.
     pub(super) fn note_key_of_source(&mut self, key: &Key, value: Option<&Value>) {
         match key.as_str() {
             STATE_KEY => {
@@ -195,7 +195,7 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// What has become of the target's data since the copy began.
+    /// The fate of the target's data since the copy began.
     pub(super) fn fate(&self) -> Fate {
         let state = self.state.as_ref();
         state.map_or(Fate::Unknown, |state| {
@@ -296,7 +296,7 @@ impl<'a> Target<'a> {
                 Ok(())
             }
             Err(error) if error.is_conflict() => Err(MirrorError::Overtaken.into()),
-            // Only a change of the expiry needs its key.
+            // Only a change of the expiry fails if its key is missing.
             Err(error) if error.code() == Some("key_not_found") => {
                 Err(MirrorError::KeyDeleted.into())
             }

@@ -83,7 +83,7 @@ impl Step {
         if state.partial_until.is_some() {
             drop_deadlines_of_deleted_keys(&mut changes, target).await?;
         }
-        // The part that an earlier attempt has left was committed in the source before this watch began.
+        // An earlier attempt may have applied some changes in part. The source committed them before this watch began.
         let inherited = state
             .partial_until
             .filter(|_| !self.beginning.is_passed_at(&self.end));

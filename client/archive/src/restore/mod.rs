@@ -92,7 +92,8 @@ pub async fn restore<O: Origin>(
         let unfinished = earlier.map(|(record, _)| RestoreError::Unfinished(record.time));
         return Err(Error::from(unfinished.unwrap_or(RestoreError::NotEmpty(key))).into());
     }
-    // Of a pipe only the verification can tell whether it belongs to a target without a record.
+    // A pipe can be read only once. So only the final verification can tell whether it matches a target without a
+    // record.
     if first_key.is_some() && earlier.is_none() && reader.origin.can_rewind() {
         check_is_part(target, reader).await?;
     }
@@ -182,7 +183,7 @@ async fn begin(
     }
 }
 
-/// An origin without the record that the backup of an unfinished restore has.
+/// Reads an origin, and skips the restore record that the backup of an unfinished restore contains.
 struct Reader<'a, O> {
     origin: &'a mut O,
     has_found_record: bool,
@@ -219,8 +220,8 @@ async fn contents_of<O: Origin>(reader: &mut Reader<'_, O>) -> Result<Option<Dig
     reader.origin.rewind().map(|()| Some(digest))
 }
 
-/// Checks that the origin has all keys of a target without a record. An earlier release has interrupted that restore,
-/// or the restore is complete.
+/// Checks that the origin has all keys of a target without a record. Such a target comes from a complete restore, or
+/// from an interrupted restore by an earlier release.
 async fn check_is_part<O: Origin>(
     target: &Client,
     reader: &mut Reader<'_, O>,

@@ -13,7 +13,7 @@ use crate::{
     time::Time,
 };
 
-/// What a restore restores.
+/// The record that identifies the data being restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreRecord {
     pub(super) time: Time,

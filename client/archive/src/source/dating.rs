@@ -34,7 +34,7 @@ impl From<FullWatchEvent> for Event {
 }
 
 impl Event {
-    /// Whether the times of the event say more than those of `position`.
+    /// Whether the event has transactions, or times that can advance `position`.
     fn has_news_after(&self, position: &Position) -> bool {
         let has_advanced = match self.end.steady_time.zip(position.steady_time) {
             Some((steady, before)) => steady >= before || self.end.time > position.time,

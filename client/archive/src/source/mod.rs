@@ -99,7 +99,7 @@ impl Changes {
         }
     }
 
-    /// Continues after a position. Only the database that has sent it accepts it.
+    /// Continues after a position. A position is valid only at the database that it came from.
     pub(crate) async fn resume(
         client: &Client,
         prefix: &str,

@@ -11,7 +11,7 @@ use super::{Beginning, CLOCK_MARGIN_MS};
 /// The least time between two questions to the source, and the longest wait for its response.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// A time of the source, which this machine's monotonic clock carries on.
+/// The source's time, extrapolated with this machine's monotonic clock.
 pub(crate) struct Present {
     known: Beginning,
     known_at: Instant,

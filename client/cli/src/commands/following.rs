@@ -1,4 +1,4 @@
-//! What `backup --follow` and `mirror` share: they run until a signal, outlast outages, and report their lag.
+//! The code shared by `backup --follow` and `mirror`. Both run until a signal, survive outages, and report their lag.
 
 use std::{
     fs, mem,
@@ -57,7 +57,7 @@ struct State {
     written_at: Option<Instant>,
 }
 
-/// Returns whether `interval` has passed since `last`, and then begins the next one.
+/// Returns whether `interval` has passed since `last`. If so, sets `last` to now.
 fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
     let is_due = last.is_none_or(|last| last.elapsed() >= interval);
     if is_due {
@@ -80,7 +80,7 @@ pub(crate) fn with_lag(time: Time) -> String {
     }
 }
 
-/// Says so if `time` lies further in the future than the clocks of two machines may differ.
+/// Returns a warning if `time` lies further in the future than clock skew can explain.
 pub(crate) fn future_warning(time: Time) -> Option<String> {
     time.is_ahead_of(Time::now()).then(|| {
         format!(
@@ -131,8 +131,8 @@ impl<'a> Lag<'a> {
         progress::say(format!("{line}\n").as_bytes());
     }
 
-    /// Records that all changes up to `time` are copied. A time of the future tells no lag: it is an error, and the
-    /// metric keeps its value, so that its alert fires.
+    /// Records that all changes up to `time` are copied. If `time` lies in the future, the lag is unknown. That is
+    /// reported as an error, and the metric is left unchanged so that its alert fires.
     pub(crate) fn reached(&self, time: Time) {
         let (mut state, warning) = (self.state(), future_warning(time));
         if state.is_in_future != warning.is_some() {
@@ -158,7 +158,7 @@ impl<'a> Lag<'a> {
         }
     }
 
-    /// Records that the copy holds no moment.
+    /// Records that the copy does not match any moment of its source.
     pub(crate) fn reset(&self) {
         let mut state = self.state();
         (state.said_at, state.written_at) = (None, None);
@@ -180,7 +180,7 @@ impl<'a> Lag<'a> {
         .map_err(|error| Failure::local(format!("cannot write to {}", path.display()), &error))
     }
 
-    /// Runs `attempt` again after each failure that may pass. It must succeed soon after its argument tells it to stop.
+    /// Runs `attempt` again after each transient failure. `attempt` must return `Ok` soon after it is interrupted.
     pub(crate) async fn repeat(
         &self,
         attempt: impl AsyncFn(Interrupt) -> Result<(), Error>,

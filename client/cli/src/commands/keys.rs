@@ -206,7 +206,7 @@ async fn read(
     };
     let entry = snapshot.get(key).await?;
     let ttl = if context.json && entry.is_some() {
-        // A key is the first one with itself as the prefix.
+        // With the key as the prefix, the key itself is the first row of the listing.
         let page = snapshot.list(key.as_str()).limit(1).page().await?;
         page.keys.first().and_then(|listed| listed.ttl)
     } else {

@@ -12,13 +12,13 @@ use trandb_common::{Key, Ttl};
 
 use super::json;
 
-/// A value in JSON, the shorter way: its place in an object is taken by `#[serde(flatten)]`.
+/// A value in the shorter of its two JSON encodings. Embed it in an object with `#[serde(flatten)]`.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Payload<'a> {
-    /// It is UTF-8, and as JSON not longer than its base64.
+    /// The value as text. Used if the value is UTF-8, and its JSON string is at most as long as its base64.
     Text(&'a str),
-    /// Its base64.
+    /// The value in base64.
     Value(String),
 }
 

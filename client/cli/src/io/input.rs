@@ -67,7 +67,7 @@ impl<R: Read> Records<R> {
         Self { reader, name, from }
     }
 
-    /// Returns the records that are there, up to the limits of a batch, or `None` at the end.
+    /// Returns the available records, up to the limits of a batch, or `None` at the end.
     pub fn next_batch(&mut self) -> Option<Batch> {
         let mut batch = Batch::new();
         let mut bytes = 0;

@@ -14,7 +14,7 @@ pub(super) const TASKS: usize = 2;
 /// Operations of a task within the duration.
 const OPERATIONS: u32 = 500;
 
-/// Keys of a task. Only a fault of a hundred times the duration reaches it.
+/// The maximum number of keys of a task. Only a fault that lasts a hundred times the run's duration reaches this limit.
 const KEYS_MAX: usize = 3000;
 
 /// The legal results of a key's read.

@@ -37,7 +37,7 @@ type Task = for<'a> fn(Requester<'a>, usize) -> BoxFuture<'a, Checked>;
 /// The tolerance for a store that rounds times.
 const ROUNDING: Duration = Duration::from_millis(100);
 
-/// A store's clock may gain one part in so many on the client's clock.
+/// A store's clock may run faster than the client's clock by one part in this many.
 const DRIFT_PARTS: u32 = 1000;
 
 /// Runs the scenarios among `kinds` until their final checks have ended, or until `give_up`. One

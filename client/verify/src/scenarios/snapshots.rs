@@ -23,7 +23,7 @@ const RACING_COMMITS: usize = 3;
 /// Requests for the pages of a snapshot, with the failed ones.
 const PAGE_REQUESTS_MAX: usize = 2 * KEYS;
 
-/// It ends a snapshot that could not be closed.
+/// The time to live of a snapshot, in case it cannot be closed.
 const TTL: Duration = Duration::from_secs(30);
 
 /// The least time for an operation. Each trial needs a connection for its watch.

@@ -23,7 +23,8 @@ impl Call {
     }
 }
 
-/// Whether a response names an age exactly if it is for a stale read, and one that the read accepts.
+/// Whether the response's age header is valid. A stale read must have an age within its limit, and any other call must
+/// have no age.
 fn has_legal_age(call: &Call, response: &Response<Bytes>) -> bool {
     match (call, header(response, "trandb-stale")) {
         (Call::StaleRead(_, None), Some("unknown")) => true,
@@ -92,7 +93,7 @@ fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) ->
             problem.session = text(&row["session"]);
             continue;
         }
-        // Among checks of versions alone, the key names the check.
+        // If the transaction checks only versions, the key identifies the check.
         let by_key = || {
             checks
                 .iter()

@@ -13,7 +13,7 @@ pub enum Reply {
     Lost,
     /// An error.
     Failed(Problem),
-    /// A response that is none of TranDB's.
+    /// A response that TranDB must never send.
     Malformed(String),
     /// A success without data.
     Done,
@@ -36,7 +36,7 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Whether the reply leaves open what has become of a write with an id.
+    /// Whether the reply leaves the outcome of a write with an id undecided.
     pub fn is_undecided(&self) -> bool {
         match self {
             Self::Failed(problem) => problem.is_transient(),
@@ -76,7 +76,7 @@ pub struct Problem {
     pub failed: Vec<(usize, Option<Version>)>,
     /// The id of a session that has ended.
     pub session: Option<Id>,
-    /// Whether it says only that an earlier request with the same id has failed.
+    /// Whether the error says only that an earlier request with the same id has failed.
     pub names_earlier_request: bool,
 }
 

@@ -11,9 +11,9 @@ pub struct Range {
     pub prefix: String,
     /// The least key.
     pub start: Option<Key>,
-    /// A key that is less than all keys.
+    /// The exclusive lower bound.
     pub after: Option<Key>,
-    /// A key that is greater than all keys.
+    /// The exclusive upper bound.
     pub end: Option<Key>,
     /// The greatest key.
     pub last: Option<Key>,
@@ -49,7 +49,7 @@ impl Range {
 /// The first keys of a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// In reverse, the keys that follow its `after` are the lesser ones.
+    /// The keys. In a reverse page, `after` is an upper bound.
     pub range: Range,
     /// The greatest number of keys. Each route has its own default.
     pub limit: Option<usize>,

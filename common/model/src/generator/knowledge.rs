@@ -1,4 +1,4 @@
-//! What the replies of a run have shown, for later calls to build on.
+//! The facts learned from the replies of a run. Later calls build on them.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::api::{Call, Check, Key, Reply, Request, Rows, Session, Snapshot, Version};
 
-/// What the clients of a run know. Any of it may be outdated.
+/// The facts that the clients of a run have learned. Any fact may be outdated.
 #[derive(Debug, Default)]
 pub(super) struct Knowledge {
     /// The version that each key was last seen with.

@@ -23,7 +23,7 @@ use crate::{
     spec::{ADMIN, STRANGER, TOKENS},
 };
 
-/// The keys of a run, of which it takes the first ones. Those below `w/n/` mostly hold integers.
+/// The available keys. A run uses the first few. The keys below `w/n/` mostly hold integers.
 const KEYS: [&str; 13] = [
     "w/a/1",
     "w/n/1",
@@ -45,7 +45,7 @@ const PREFIXES: [&str; 8] = [
     PREFIX, PREFIX, PREFIX, "w/a/", "w/n/", "w/a", "w/b/", "w/a/1",
 ];
 
-/// What a client does next.
+/// The next action of a client.
 #[derive(Debug, Clone)]
 pub enum Move {
     /// It sends a request, and waits for the reply.
@@ -91,7 +91,7 @@ impl Generator {
         if self.calls == self.program.calls || self.choices.is_exhausted() {
             return None;
         }
-        // Bursts of calls meet each other, and pauses let times to live end.
+        // Bursts make calls overlap, and pauses let keys expire.
         match self.choices.below(12) {
             0 => return Some(Move::Pause(self.duration(self.program.pause_ms_max))),
             1..=3 => return Some(Move::Pause(self.duration(4))),

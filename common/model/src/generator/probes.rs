@@ -5,7 +5,7 @@ use crate::api::Probe;
 /// A single server has no members, and refuses all requests for them.
 const NO_SUCH_MEMBER: &[&str] = &["member_not_found", "cluster_conflict"];
 
-/// The requests of operators and monitors. The faults of a cluster have those that change it.
+/// The requests of operators and monitors. Requests that change a cluster are injected as faults instead.
 pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
     monitor("GET /livez"),
     monitor("GET /readyz?verbose=true"),

@@ -13,7 +13,7 @@ impl Generator {
     pub fn single_write(&mut self) -> Transaction {
         let key = self.key();
         let (mut write, id) = (self.write(key.clone()), self.id());
-        // No header holds a key.
+        // The `TTL` header cannot express a held time to live.
         if let Write::Put(_, _, Some(ttl), _) | Write::SetTtl(_, Some(ttl)) = &mut write {
             ttl.is_held = false;
         }
@@ -123,7 +123,8 @@ impl Generator {
         self.uses(Feature::Ids, 2).then(|| self.new_id())
     }
 
-    /// Lets `later` acknowledge a committed transaction that no other request names. Nobody repeats it afterwards.
+    /// Lets `later` acknowledge a committed transaction that no other request names. That transaction is never repeated
+    /// afterwards.
     fn acknowledge(&mut self, later: &mut Transaction) {
         let is_free = |sent: &Sent| sent.is_committed && !sent.is_named_again;
         let index = self.known.sent.iter().position(is_free);
@@ -131,7 +132,7 @@ impl Generator {
             return;
         };
         let sent = self.known.sent.remove(index);
-        // Every other one is acknowledged by its key.
+        // About half of the transactions are acknowledged by receipt, and the rest by key.
         if let Some(receipt) = sent
             .receipt
             .filter(|_| self.known.sent.len().is_multiple_of(2))

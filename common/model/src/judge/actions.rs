@@ -10,7 +10,7 @@ use crate::{
     spec::{Now, Store, TtlShown, View},
 };
 
-/// A watch has only the size of a larger value.
+/// The largest value that a watch delivers. For a larger value it reports only the size.
 pub(super) const WATCHED_VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// Something that happens at one moment.
@@ -40,7 +40,8 @@ pub(super) enum Fact<'a> {
     HasVersion(&'a Key, Option<&'a Version>),
     /// The ranges have exactly this number of keys.
     HasCount(Vec<Range>, usize),
-    /// The ranges have this number of keys, if each of the restless keys may count or not.
+    /// The ranges have this number of keys. Each key in the set may have changed concurrently, so it may or may not be
+    /// counted.
     HasAbout(Vec<Range>, usize, BTreeSet<&'a Key>),
     /// The ranges of a listed folder have a key that has not expired.
     HasKey(Vec<Range>),
@@ -56,9 +57,9 @@ pub(super) enum Fact<'a> {
 /// The beginning of a watch among the events of the history.
 #[derive(Debug, Default)]
 pub(super) struct Cut {
-    /// The indexes of the events of its keys that it lacks.
+    /// The indexes of the events that concern the watched keys, but precede the watch.
     pub(super) before: Vec<usize>,
-    /// The indexes of the events that it has.
+    /// The indexes of the events that the watch has delivered.
     pub(super) after: Vec<usize>,
 }
 
@@ -129,7 +130,7 @@ impl Action<'_> {
 }
 
 impl Fact<'_> {
-    /// The keys on which the fact depends. A view checks the times of its own.
+    /// The keys on which the fact depends. A view's keys are left out, since the view checks their expiry itself.
     fn keys(&self) -> Vec<Range> {
         match self {
             Self::HasVersion(key, _) => vec![Range::key(key)],
@@ -140,14 +141,15 @@ impl Fact<'_> {
         }
     }
 
-    /// Checks the fact. `has_happened` tells that for each of the `events`.
+    /// Checks the fact. `has_happened` tells for each of the `events` whether it has happened.
     pub(super) fn check(
         &self,
         store: &Store,
         (events, has_happened): (&[Event], &[bool]),
         now: Now,
     ) -> Result<(), String> {
-        // A read that leaves out such a key comes after its expiry. Only a write may replace a due key without one.
+        // If the next event of a key is its expiry, a read that omits the key must follow that event. Only a write may
+        // replace a due key without an expiry event.
         let awaits_expiry = |key: &Key| {
             let coming = events.iter().zip(has_happened).filter(|(_, has)| !**has);
             let mut changes = coming.flat_map(|(event, _)| &event.changes);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{History, Moment, Record, responses::refusal};
 use crate::api::{Call, Committed, Id, Problem, Reply, Transaction};
 
-/// A transaction, and what its copies and the questions for its id have shown.
+/// A transaction, with the evidence from its copies and from the status requests for its id.
 pub(super) struct Attempt<'a> {
     pub(super) transaction: &'a Transaction,
     /// The first copy that may have decided the outcome.
@@ -18,7 +18,8 @@ pub(super) struct Attempt<'a> {
 }
 
 pub(super) enum Outcome<'a> {
-    /// It was known at this moment to be committed, with the fullest response if a client has got one.
+    /// The transaction was known to be committed at this moment. Holds the most complete response, if a client has
+    /// received any.
     Committed(Moment, Option<&'a Committed>),
     /// It was refused, first by this copy.
     Refused(&'a Record, &'a Problem),
@@ -60,7 +61,7 @@ pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
     Ok(attempts)
 }
 
-/// Whether a reply says that the transaction is committed, if it says either.
+/// Whether the transaction is committed according to a reply. Returns `None` if the reply does not say.
 fn verdict(record: &Record) -> Option<bool> {
     match &record.reply {
         Reply::Committed(_) => Some(true),
@@ -72,7 +73,7 @@ fn verdict(record: &Record) -> Option<bool> {
     }
 }
 
-/// Whether a record is a copy of a transaction, and no `503` or `507` has promised that it has changed nothing.
+/// Whether a record is a copy of a transaction that may have been carried out. A `503` or `507` rules that out.
 fn may_be_carried_out(record: &Record) -> bool {
     let is_turned_away = record.reply.is_undecided() && !record.reply.is_unknown();
     record.request.call.transaction().is_some() && !is_turned_away

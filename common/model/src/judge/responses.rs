@@ -33,7 +33,7 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
             ),
             "an unexpected error",
         ),
-        // An ended snapshot has no prefix to which a token could lack the right.
+        // An ended snapshot no longer has a prefix, so the server cannot check the token's rights.
         Reply::Done if refusal == Some(403) && matches!(call, Call::EndSnapshot(_)) => Ok(()),
         _ if refusal.is_some() => Err("a request that must be refused has succeeded"),
         reply => check_success(call, reply, history),

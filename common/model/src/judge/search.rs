@@ -105,7 +105,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// The moment by which the next thing must happen: the first response or event that is not explained yet.
+    /// The moment by which the next step or event must happen: the first response or event that is not explained yet.
     fn horizon(&self, state: &State) -> Moment {
         let responses = state
             .pending
@@ -133,7 +133,7 @@ impl Search<'_> {
         )
     }
 
-    /// Begins the steps before the horizon, and takes those that are in the way of no other.
+    /// Begins the steps before the horizon, and takes each step that cannot block another step.
     fn settle(&self, state: &mut State) {
         let pending = std::mem::take(&mut state.pending);
         state.pending = pending

@@ -45,7 +45,8 @@ fn check_lifetime(
     let may_have_ended = |record: &Record| {
         may_have_expired(record) || ends.iter().any(|end| end.invoked < record.completed)
     };
-    // A snapshot expires in each shard at a moment of its own, so an end after its time says nothing.
+    // Each shard expires a snapshot at a different moment. So a successful request to end it proves nothing once it may
+    // have expired.
     let is_effective = |end: &&&Record| end.reply == Reply::Done && !may_have_expired(end);
     let has_ended = |record: &Record| {
         opening.completed.time + ttl + LATENESS + environment.tolerance.late < record.invoked.time

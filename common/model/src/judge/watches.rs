@@ -21,7 +21,7 @@ pub(super) fn check_order(history: &History) -> Result<(), String> {
             .iter()
             .filter(|change| change.kind == ChangeKind::Put);
         let increases = puts.all(|Change { row, .. }| {
-            // The parts of a version are numbers, of which the longer one is the greater.
+            // The parts of a version are numbers, so compare them by length first.
             let parts = row.version.iter().flat_map(|version| version.split('-'));
             let rank: Vec<_> = parts.map(|part| (part.len(), part)).collect();
             versions.insert(&row.key, rank.clone()).unwrap_or_default() < rank
@@ -150,7 +150,8 @@ pub(super) fn cut(watch: &Watch, history: &History) -> Result<Cut, String> {
         .ok_or_else(|| format!("two watches have different orders: {:?}", watch.request))
 }
 
-/// Whether no event follows that of a transaction which began after its own had ended. `events` has the last one first.
+/// Whether the events respect real time: a transaction that ended before another began has the earlier event. `events`
+/// is ordered from last to first.
 fn follows_real_time(events: &[usize], history: &History) -> bool {
     let causes = events
         .iter()
@@ -292,7 +293,8 @@ fn check_present_keys(watch: &Watch) -> Result<(), String> {
     ))
 }
 
-/// Checks that a watch shows a time to live, or its change, only for one of its keys that a call has given one.
+/// Checks that each time to live in a watch, and each change of it, has a cause. The key must be watched, and some call
+/// must have set its time to live or its session.
 fn check_causes_of_ttls(watch: &Watch, history: &History) -> Result<(), String> {
     let calls = history.records.iter().map(|record| &record.request.call);
     let writes = calls

@@ -30,7 +30,7 @@ pub struct Entry {
 }
 
 impl Hash for Entry {
-    /// A value may be large. Its ends tell those of a program apart.
+    /// Hashes only the two ends of the value, which may be large. The values of a program differ in their ends.
     fn hash<H: Hasher>(&self, state: &mut H) {
         let (value, end) = (&self.value, self.value.len().min(32));
         (&value[..end], &value[value.len() - end..]).hash(state);
@@ -85,7 +85,7 @@ pub enum Refusal {
     Expired(Key),
 }
 
-/// What a transaction does.
+/// The effect of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Effect {
     /// The new value of each key that gets one, and `None` for each key that loses its value.
@@ -94,7 +94,7 @@ pub struct Effect {
     pub results: Vec<Bytes>,
     /// The number of keys of each range that is deleted.
     pub deleted: Vec<usize>,
-    /// The new state of the keys. That of a key with a new value still lacks the version.
+    /// The new state of the keys. A key with a new value does not have its version yet.
     entries: BTreeMap<Key, Option<Entry>>,
 }
 

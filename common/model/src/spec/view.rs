@@ -1,9 +1,9 @@
-//! What a read shows of the state.
+//! The part of the state that a read shows.
 
 use super::{Entry, Now, Store};
 use crate::api::{Range, Row};
 
-/// What a read has shown of some keys.
+/// The state of some keys, as a read has shown it.
 #[derive(Debug, Clone)]
 pub struct View<'a> {
     /// The keys that the read covers. No two of the ranges overlap.
@@ -21,11 +21,11 @@ pub struct View<'a> {
 pub enum TtlShown {
     /// None.
     Never,
-    /// That of the key.
+    /// The key's own time to live.
     Own,
-    /// That of the key or of its session, whichever is less.
+    /// The time to live of the key or of its session, whichever is less.
     OfCopy,
-    /// One of those two: the server may have read from a snapshot.
+    /// Either of the two above, since the server may have read from a snapshot.
     Either,
 }
 

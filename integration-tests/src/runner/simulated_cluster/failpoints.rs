@@ -199,7 +199,7 @@ impl<S: Shards> Hook<S> for Failpoints {
         reply
     }
 
-    /// A command that is turned away has no copy anywhere, so only one that has passed is repeated.
+    /// Repeats only commands that have passed the gate. A command that is turned away leaves no copy anywhere.
     async fn execute_gated(
         &self,
         inner: &Arc<S>,

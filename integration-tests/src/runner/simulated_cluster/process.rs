@@ -309,8 +309,8 @@ async fn run_process(
     Ok(())
 }
 
-/// Does what the status tells an operator, once the clients have ended. A resharding that stands still without a word
-/// thus fails the run.
+/// Applies the remedies that the status suggests to an operator, once the clients have ended. A resharding that stalls
+/// without reporting a problem thus fails the run.
 async fn follow_remedies(database: &Database<BoxedShards>, node: &Node, cluster: &SharedCluster) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -35,7 +35,7 @@ impl ClusterMap {
         if !self.accepts_partitioning(partitioning) {
             return MapReply::Invalid;
         }
-        // Without a doubling the choice stays open.
+        // Adopt the patterns only if the single shard is to split. Otherwise a later resharding can still choose them.
         if self.shards.len() == 1
             && self
                 .reachable_shard_counts()

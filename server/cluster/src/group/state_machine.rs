@@ -10,7 +10,7 @@ use trandb_engine::{
 
 use crate::ids::{Epoch, NodeId};
 
-/// The steps in the life of a state that are no commands. A replay repeats them.
+/// The changes of a state that do not come from commands. A replay repeats them.
 pub trait StateLifecycle<S>: Sync {
     /// The state of an empty replica in `epoch`.
     fn empty(&self, epoch: Epoch) -> S;

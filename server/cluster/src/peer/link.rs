@@ -367,8 +367,8 @@ impl LinkTask {
         self.addresses.name(self.to.node)
     }
 
-    /// Logs the cause of a failed connection. A seed or a node that starts need not answer yet. Whether a
-    /// member is missed is for the caller to say.
+    /// Logs the cause of a failed connection. A seed or a node that starts need not answer yet. The caller decides
+    /// whether to report a member as missing.
     fn log_unreachable(&self, error: &TransportError) {
         const STARTING: Refusal = Refusal::WrongNode { here: NodeId::NONE };
         let (member, addr) = (self.member(), &self.to.addr);

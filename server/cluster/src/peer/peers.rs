@@ -61,7 +61,7 @@ impl Peers {
         &self.addresses
     }
 
-    /// Like [`call`](Transport::call), to exactly this address: the address book has no say.
+    /// Like [`call`](Transport::call), to exactly this address, bypassing the address book.
     pub(crate) async fn call_at(
         &self,
         to: &Address,

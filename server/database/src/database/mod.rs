@@ -164,7 +164,8 @@ impl<S: Shards> Database<S> {
         admin.is_some_and(ClusterAdmin::is_evicted)
     }
 
-    /// Returns whether `shard` has a leader, as far as this process knows. Those of a single server need none.
+    /// Returns whether `shard` has a leader, as far as this process knows. The shards of a single server need no
+    /// leader.
     pub fn has_leader(&self, shard: ShardId) -> bool {
         self.shards
             .cluster_admin()

@@ -52,9 +52,9 @@ const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The time to live that a listing shows for a key of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShownTtl {
-    /// The key's own one, if it has any.
+    /// The key's own time to live, if it has any.
     Own,
-    /// That of a copy of the key: at most the session's.
+    /// The time to live for a copy of the key. It is capped at the session's time to live.
     OfCopy,
 }
 

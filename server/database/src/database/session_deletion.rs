@@ -51,7 +51,7 @@ const KEY_QUERIES_MAX: usize = 16;
 /// The keys of a session that one transaction deletes.
 struct Deletion {
     keys: Vec<Check>,
-    /// Whether the session has no others.
+    /// Whether these are the last keys of the session.
     is_last: bool,
 }
 

@@ -253,7 +253,7 @@ impl<S: Shards> Database<S> {
         let (mut ending, mut endings) = (BTreeSet::new(), FuturesUnordered::new());
         for round in 0_usize.. {
             let (mut has_more, mut shards) = (false, self.own_shards());
-            // The first shard may take all places, so each is the first in turn.
+            // Rotate the shards, because the first shard may use up all of `ENDINGS_MAX`.
             let first = round.checked_rem(shards.len()).unwrap_or(0);
             shards.rotate_left(first);
             for shard in shards {

@@ -23,7 +23,7 @@ const WRITER_LOCK_NAME: &str = ".trandb-backup.lock";
 /// differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(1);
 
-/// The factor by which a backup may be larger than each later one, and still be deleted.
+/// An old backup is kept if it is larger than every later backup by more than this factor.
 const SHRINKAGE_MAX: u64 = 2;
 
 /// A directory of backups, each of which is named by its time.
@@ -145,7 +145,7 @@ impl Drop for PartialBackup {
     }
 }
 
-/// Whether an attempt to lock a file has met another holder. A file system without locks has none.
+/// Whether an attempt to lock a file has met another holder. Returns `false` on a file system without locks.
 pub(super) fn is_held_by_another(attempt: &Result<(), TryLockError>) -> bool {
     matches!(attempt, Err(TryLockError::WouldBlock))
 }

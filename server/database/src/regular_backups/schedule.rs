@@ -59,7 +59,8 @@ pub struct BackupTask {
     /// The owner of the directory if this is a single server. A node acts for its cluster.
     server_name: Option<String>,
     claim: Option<Claim>,
-    /// Whether another database had the directory. Its backups stay its own after it has ended.
+    /// Whether another database has claimed the directory. The backups still belong to that database after it has
+    /// stopped.
     is_refused: bool,
     has_claim: watch::Sender<bool>,
 }
@@ -134,7 +135,7 @@ impl BackupTask {
             let delay = match outcome {
                 Ok(Outcome::NotDue(left)) => left.min(CHECK_INTERVAL),
                 Ok(Outcome::Written) => Duration::ZERO,
-                // Leaves the time to restore one of them.
+                // Wait a whole interval, so that the operator has time to restore a backup.
                 Ok(Outcome::Empty) if self.countdown.has_backups() => self.schedule.every,
                 Ok(Outcome::Empty | Outcome::Incomplete | Outcome::Busy) => retry_delay,
                 Err(error) => {
@@ -253,7 +254,7 @@ async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool
     Ok(false)
 }
 
-/// Whether this is the record of a restore, or the state of a mirror that holds no moment.
+/// Whether this is the record of a restore, or the state of an incomplete mirror.
 fn shows_missing_keys(key: &str, value: &Value) -> bool {
     let holds_no_moment = |state: serde_json::Value| {
         state.get("cursor").is_some_and(serde_json::Value::is_null)

@@ -20,7 +20,7 @@ use trandb_engine::Cursor;
 use super::Snapshots;
 use crate::{Shards, error::Error, protocol, shards::speaks, task};
 
-/// The time for which a snapshot of this process outlives it.
+/// The time for which a snapshot stays open after this process has died.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
 /// The time to live of such a snapshot in a cluster that cannot extend it.
@@ -44,9 +44,9 @@ type Opened = Result<Arc<LeasedSnapshot>, Error>;
 /// The openings of snapshots of one prefix.
 #[derive(Debug, Default)]
 pub(super) struct Openings {
-    /// The number of those that have begun.
+    /// The number of openings that have begun.
     begun: AtomicU64,
-    /// The index and the result of the last one. A running one holds the lock.
+    /// The index and the result of the last opening. A running opening holds the lock.
     last: Mutex<Option<(u64, Opened)>>,
 }
 

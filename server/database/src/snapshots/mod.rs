@@ -198,7 +198,7 @@ impl<S: Shards> Snapshots<S> {
         )
     }
 
-    /// Ends a snapshot. One that has ended stays so.
+    /// Ends a snapshot. Also succeeds if the snapshot has already ended.
     pub async fn end(&self, snapshot: SnapshotId) -> Result<(), Error> {
         self.check_protocol()?;
         match self.only_viewer(snapshot).await {

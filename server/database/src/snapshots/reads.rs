@@ -191,8 +191,10 @@ impl<S: Shards> Snapshots<S> {
         replies.await?.into_iter().map(unpack).collect()
     }
 
-    /// Runs `read` over the shards that have the views of `snapshot`. It may be older than the last split, but not than
-    /// the one before: each split waits until the previous parent has no leftovers.
+    /// Runs `read` over the shards that have the views of `snapshot`.
+    ///
+    /// At most one split can have happened since the snapshot was opened, because each split waits until the previous
+    /// parent has no leftovers.
     async fn in_layout_of<T, F: Future<Output = Result<T, Error>>>(
         &self,
         snapshot: SnapshotId,

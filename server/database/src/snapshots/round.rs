@@ -41,8 +41,8 @@ pub(super) struct Round<'a, S> {
 }
 
 impl<'a, S: Shards> Round<'a, S> {
-    /// Creates a round for a request that has begun at `since`. It waits only for older writers, so each round of the
-    /// request has fewer before it (I14).
+    /// Creates a round for a request that has begun at `since`. The round waits only for writers that are older than
+    /// the request, so each further round has fewer writers ahead of it (I14).
     pub(super) fn new(
         shards: &'a S,
         context: &'a TransactionContext,

@@ -112,7 +112,7 @@ pub(super) fn start<S: Shards>(
 }
 
 impl<S: Shards> PendingTransaction<S> {
-    /// Returns whether it can be dropped at any time without leaving key locks behind.
+    /// Returns whether the transaction can be dropped at any time without leaving key locks behind.
     pub(super) fn is_within_one_shard(&self) -> bool {
         self.is_within_one_shard
     }

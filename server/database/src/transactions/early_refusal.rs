@@ -49,7 +49,7 @@ impl<S: Shards> Transactions<S> {
         result
     }
 
-    /// Lets each home prove again that it is full.
+    /// Forgets which homes were full, once the node has room again.
     pub(super) fn forget_full_homes(&self) {
         if !self.shards.memory().is_short_of_room() {
             self.full_homes.lock().clear();
@@ -76,7 +76,7 @@ impl<S: Shards> Transactions<S> {
             .then_some(Error::MemoryFull { limit, used })
     }
 
-    /// Whether the transaction is certainly no repeat, which would be answered from its outcome (I23).
+    /// Whether the transaction is certainly new. A repeat must be answered from its stored outcome instead (I23).
     async fn is_new(&self, spec: &TransactionSpec) -> bool {
         let Some(id) = spec.id else {
             return true;

@@ -414,7 +414,8 @@ impl<S: Shards> Transactions<S> {
             is_aborted_everywhere = false;
         }
         match failed {
-            // An abort is final. Other shards may still have locks, and the home before a split an undecided record.
+            // An abort is final. Other shards may still have locks, and the home from before a split may still have an
+            // undecided record.
             _ if is_aborted || is_aborted_everywhere => Ok(Some(Status::NotCommitted)),
             None if is_in_progress => Ok(Some(Status::InProgress)),
             None => Ok(None),
@@ -487,7 +488,7 @@ impl<S: Shards> Transactions<S> {
         }
     }
 
-    /// Leaves acknowledgements to the resolver's next round. If too many wait for it, those are sent now.
+    /// Queues acknowledgements for the resolver's next round. If the queue is full, its content is sent now.
     fn acknowledge_later(&self, home: ShardId, transactions: &[TransactionId]) {
         if let Some(acknowledged) = self.pending_acks.make_room(home, transactions.len()) {
             let (shards, now) = (Arc::clone(&self.shards), self.context.now());

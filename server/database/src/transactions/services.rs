@@ -22,7 +22,7 @@ use crate::{
     task,
 };
 
-/// What a driver needs beside its state machine.
+/// The services that a driver needs besides its state machine.
 #[derive(Debug)]
 pub(super) struct Services<S> {
     pub(super) shards: Arc<S>,

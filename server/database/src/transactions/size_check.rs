@@ -34,7 +34,8 @@ impl<S: Shards> Services<S> {
         None
     }
 
-    /// Whether this process has replicas of the transaction's shards, and it fits if the other shards are like them.
+    /// Estimates from this process's replicas whether the transaction fits the limits. The other shards are assumed to
+    /// be similar. Returns `false` if none of its shards has a replica here.
     fn seems_to_fit(&self, check: &SizeCheck) -> bool {
         let (mut sum, mut replicas) = (PartSize::default(), 0);
         for (shard, query) in check.queries() {

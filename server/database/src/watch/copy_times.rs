@@ -23,8 +23,8 @@ use crate::{
 /// The time between two rounds of queries.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The steady time of a cluster begins at zero. With this origin, changes from before a long outage get no negative
-/// one.
+/// An offset for the steady time, which begins at zero in a cluster. Without the offset, changes from before a long
+/// outage could get a negative time.
 const STEADY_ORIGIN_MS: u64 = 1 << 40;
 
 /// The memory of a renewal beside its key, in bytes.

@@ -196,7 +196,8 @@ impl Feed {
             if paid_at > Instant::now() + BURST_COST {
                 sleep_until(paid_at - BURST_COST).await;
             } else if self.topics().is_crowded() {
-                // A crowd gets one delivery per turn of the scheduler. Turns are long while requests fill the thread.
+                // When many watchers wait, make one delivery per turn of the scheduler. Turns are long while requests
+                // keep the thread busy.
                 yield_now().await;
             }
         }

@@ -48,10 +48,10 @@ pub struct FullWatcher<S> {
     offset: i64,
     prefix: Prefix,
     merger: ChangeMerger,
-    /// The position after `transactions`, and the time before which all commits lie before it.
+    /// The position after `transactions`. All commits earlier than `complete_until` lie before this position.
     cursor: Cursor,
     complete_until: LogTime,
-    /// The same two at the last event.
+    /// The values of `cursor` and `complete_until` at the last event.
     sent: (Cursor, LogTime),
     /// The transactions of the next event, with the number and the bytes of their changes.
     transactions: Vec<FullTransaction>,
@@ -115,7 +115,7 @@ impl<S: Shards> FullWatcher<S> {
         let bytes =
             usize::try_from(self.merger.bytes()).map_or(usize::MAX, |bytes| bytes + self.size.1);
         self.read_ahead.release();
-        // After an event without progress the records stay: slow rounds would otherwise never release one.
+        // Keep the records after an event without progress. Otherwise slow rounds would never release a record.
         if !self.read_ahead.try_grow_to(bytes) && self.sent.0 != before {
             self.rewind();
         }

@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The size of the shared memory.
 const SHARED_BYTES: usize = 32 << 20;
 
-/// The bytes that each reservation has without the shared memory.
+/// The bytes that each reservation may use without drawing on the shared memory.
 const OWN_BYTES: usize = 512 << 10;
 
 /// One reservation in the shared memory.

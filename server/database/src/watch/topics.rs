@@ -258,7 +258,7 @@ impl Topics {
             self.marked_key.extend_from_slice(change.key().as_bytes());
             self.marked_key.push(KEY_END);
             for (prefix, _) in prefixes_of(&self.by_prefix, &self.marked_key) {
-                // An earlier key with this prefix has the shorter ones too.
+                // An earlier key has matched this prefix, so the shorter prefixes are recorded already.
                 if *topics.entry(Arc::clone(prefix)).or_insert(index) != index {
                     break;
                 }

@@ -37,7 +37,7 @@ pub struct Watcher<S> {
     cursor: Cursor,
     /// The place in the feed's queue, which a heartbeat does not give up.
     turn: Option<oneshot::Receiver<()>>,
-    /// The same for the queue of those that read the logs.
+    /// The place in the queue of the watchers that read the logs. It also outlasts a heartbeat.
     ticket: Option<Ticket>,
 }
 

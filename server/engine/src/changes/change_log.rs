@@ -334,8 +334,8 @@ impl ChangeLog {
         self.by_attempt.insert(attempt, new);
     }
 
-    /// Drops the records that more than `budget` bytes follow. So even a record above the budget stays
-    /// long enough to be read.
+    /// Drops each record that has more than `budget` bytes of newer records after it. So even a record above the budget
+    /// stays long enough to be read.
     pub(crate) fn truncate(&mut self, budget: u64) {
         self.drop_while(|oldest, bytes| bytes - oldest.bytes() > budget);
     }

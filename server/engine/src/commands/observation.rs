@@ -43,7 +43,7 @@ impl Observation {
 pub struct RangeObservation {
     /// The shard's part of each range.
     pub(crate) parts: Vec<RangePart>,
-    /// The ranges on which the parts depend, each after the number of its keys.
+    /// The ranges on which the parts depend, each paired with the number of its keys.
     pub(crate) covered: Vec<(u64, KeyRange)>,
     /// The latest version that the shard had assigned.
     pub(crate) latest: Version,

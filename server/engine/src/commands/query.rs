@@ -111,7 +111,7 @@ pub enum Query {
     },
     /// Like [`Confirm`](Self::Confirm), for ranges. Its reply is [`QueryReply::Confirm`].
     ConfirmRanges {
-        /// The observed ranges, each after the number of its keys.
+        /// The observed ranges, each paired with the number of its keys.
         covered: Vec<(u64, KeyRange)>,
         /// The shard's latest version at the observation.
         since: Version,
@@ -187,11 +187,11 @@ pub enum Query {
 /// The state of the due keys of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiries {
-    /// No command will find one of them.
+    /// No later command will find any of the due keys.
     Certain,
-    /// A command with an earlier time could still find one. Ask again after a command with the reader's time.
+    /// A command with an earlier time could still find a due key. Ask again after a command with the reader's time.
     Undecided,
-    /// A lock keeps one, and its holder may still depend on it or renew it. Ask again after its release.
+    /// A due key is locked, and the lock's holder may still depend on the key or renew it. Ask again after the release.
     Kept,
 }
 
@@ -256,7 +256,7 @@ pub enum QueryReply {
     Sessions(SessionReply),
     /// Whether the check seems to fail.
     Outdated(bool),
-    /// The snapshots and the backup that may still read them; `None` if there are no leftovers.
+    /// The snapshots and the backup that may still read the leftovers; `None` if there are no leftovers.
     Leftovers(Option<Vec<AttemptId>>),
     /// The lag, in milliseconds.
     SkippedTime(u64),

@@ -108,7 +108,7 @@ pub enum SplitStage {
     Copying,
     /// A parent has frozen its moving keys.
     Frozen,
-    /// A child has all pages, and no word of the decision.
+    /// A child has all pages, but has not learned of the decision.
     Complete,
     /// A parent has decided, and has leftovers.
     Decided,

@@ -29,11 +29,11 @@ use crate::{
     Command, Decisions, LockMode, LogTime, Precheck, Shard, TransactionOps, ValidTransaction,
 };
 
-/// The longest wait of a `Prepare`, which keeps nobody else from a lock.
+/// The longest wait of a `Prepare`. Its attempt holds no locks while it waits.
 pub(crate) const PREPARE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The longest wait of a `Commit`. It waits for one holder, which has lost its coordinator or its home if it takes
-/// longer.
+/// The longest wait of a `Commit`. A `Commit` waits for one lock holder. A holder that takes longer has lost its
+/// coordinator or its home.
 pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The most requests that wait at one gate. Further ones do not wait.
@@ -241,7 +241,7 @@ impl GateRequest {
 #[derive(Default)]
 struct Claims {
     locked: BTreeMap<Key, LockMode>,
-    /// By a `Commit`, whose result decides the checks of these keys.
+    /// The keys that a `Commit` ahead is about to write. Its result decides the checks of these keys.
     written: BTreeSet<Key>,
 }
 

@@ -53,7 +53,7 @@ pub struct Mechanisms {
     pub lock_queues: bool,
 }
 
-/// What a process knows of a transaction's keys before the first attempt. It may be out of date.
+/// A process's hints about a transaction's keys before the first attempt. They may be out of date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Forecast {
     /// Transactions have lately met at one of the keys.

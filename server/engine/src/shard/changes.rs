@@ -47,7 +47,7 @@ impl Shard {
             log.expires = log.expires.max(expires);
         } else {
             self.change_log = Some(ChangeLog::new(self.clock.into(), expires));
-            // Their commits are still to come, and will link to these votes.
+            // Log the votes of the prepared attempts, because their later commits will link to these votes.
             let prepared: Vec<_> = self.attempts.prepared_and_finalized().0.cloned().collect();
             for vote in prepared {
                 self.log_writes(
@@ -85,7 +85,7 @@ impl Shard {
         if let Some(log) = &mut self.change_log {
             log.full_since = Some(log.end());
         }
-        // Their commits are still to come, and take their changes from these votes.
+        // Update the votes of the prepared attempts, because their later commits take the changes from these votes.
         let prepared: Vec<_> = self.attempts.prepared_and_finalized().0.cloned().collect();
         for vote in prepared {
             let changes = self.changes_of(&vote.writes, vote.first_version, vote.voted_at);

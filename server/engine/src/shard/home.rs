@@ -56,7 +56,8 @@ impl Shard {
         let predicates = extension.map(|extension| &*extension.predicates);
         let mut stale = Vec::new();
         if let Some(holder) = self.claim_keys(commit.attempt, &commit.part, predicates) {
-            // Rivals for a range block each other's writes. Those that have lost need not wait to learn it.
+            // Transactions that compete for a range block each other's writes. If a range check has already failed,
+            // report that at once instead of `Busy`.
             stale = extension.map_or_else(Vec::new, |one| self.stale_ranges(one));
             if stale.is_empty() {
                 return Reply::Busy { holder };
@@ -286,8 +287,8 @@ impl Shard {
             .into_iter()
             .all(|lifetime| self.outcomes.has_room(record_bytes(0), lifetime));
         let lifetime = match resolve.scope {
-            // Refused transactions may come at any rate, and their locks must go. So their attempts
-            // leave the reserve alone while the table of attempts has room (I15).
+            // Refused transactions may come at any rate, and their locks must be released. So while the table of
+            // attempts has room, record their aborts there instead of using the reserve (I15).
             ResolveScope::Attempt { attempt, expires } if !has_room && !self.attempts.is_full() => {
                 self.attempts.insert_finalized(attempt, expires);
                 return Reply::Decided(Box::new(HomeDecision::AttemptAborted));

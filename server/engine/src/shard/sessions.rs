@@ -79,7 +79,7 @@ impl Shard {
         deadline.is_some_and(|deadline| *deadline > self.steady_time())
     }
 
-    /// An undecided attempt that has found `session` alive, if that has ended since.
+    /// If `session` has ended, returns an undecided attempt that found it alive earlier.
     fn holder_of_ended(&self, session: SessionId) -> Option<AttemptId> {
         let holder = self.locks.key_holder(&session.key());
         holder.filter(|_| !self.is_alive(session))

@@ -21,7 +21,7 @@ pub(super) const STEP_ENTRIES: usize = 1024;
 /// The number of expiring entries that one command checks for leftovers. The check takes a few milliseconds.
 const SHELVING_STEP_ENTRIES: usize = 65_536;
 
-/// What a shard knows of the splits that it takes part in.
+/// A shard's state in the splits that it takes part in.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct Splits {
     /// `None` for a founding shard that has never split, and for a child that is not complete.
@@ -324,7 +324,7 @@ impl Shard {
     /// and those outcomes must not fill the budget.
     pub(super) fn budget_after(&self, run: &Outgoing) -> u64 {
         let sizes = self.outcomes.sizes();
-        // Notes show that the nodes admit the outcomes. The budget then only limits the change log.
+        // If outcomes have notes, the nodes' budgets limit them. The shard's budget then only limits the change log.
         let shared = if sizes.noted > 0 {
             0
         } else {

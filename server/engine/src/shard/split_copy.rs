@@ -68,7 +68,8 @@ impl SplitCopy {
         }
     }
 
-    /// Notes the outcomes and the session that `command` may change. Neither is read before the last key.
+    /// Notes the outcomes and the session that `command` may change. Does nothing during the scan of keys, since
+    /// outcomes and sessions are read only afterwards.
     pub(super) fn note_command(&mut self, command: &Command) {
         match command {
             _ if matches!(self.scan, Scan::After(_)) => {}

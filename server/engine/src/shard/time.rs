@@ -201,7 +201,7 @@ mod tests {
             condition: Condition::default(),
             now: LogTime(0),
         }));
-        // It takes the way of a command between nodes.
+        // Encode and decode the command, as between nodes.
         let _ = shard.apply(
             &postcard::from_bytes(&postcard::to_allocvec(&write).expect("encoded"))
                 .expect("decoded"),

@@ -10,7 +10,8 @@ const PAGE_DIVISOR: usize = 8;
 const PAGE_BYTES_MIN: usize = 1 << 10;
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// The bytes of a page that are left to the allocator's header. A mapping then has no further page of the system.
+/// The bytes of a page that are left to the allocator's header. The header then needs no extra page from the operating
+/// system.
 const ALLOCATOR_BYTES: usize = 32;
 
 /// The place of a record in its slab.

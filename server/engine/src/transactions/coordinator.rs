@@ -736,8 +736,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether the home may have had the outcome of an earlier copy all the time, since gates have turned every attempt
-    /// away (I23).
+    /// Whether the home may hold the outcome of an earlier copy that this coordinator has not seen. That happens if
+    /// gates have turned every attempt away (I23).
     fn may_miss_an_outcome(&self) -> bool {
         self.transaction.retain_outcome && !self.has_asked_home
     }

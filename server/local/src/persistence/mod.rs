@@ -105,7 +105,7 @@ impl ShardLog {
         &self.journal
     }
 
-    /// Returns the bytes that `command` needs in the log, and those that it has to leave.
+    /// Returns the bytes that `command` needs in the log, and the bytes that it must leave free.
     fn space_for(&self, command: &Command) -> Result<(usize, usize), DiskFull> {
         let left = self.segment_bytes / reserve_divisor(&self.journal, command)?;
         let record = Record::Command(command).encoded_len();
@@ -271,7 +271,7 @@ impl Before {
     }
 }
 
-/// Returns whether a `Commit` has just failed, and not before.
+/// Returns whether this `Commit` has failed its checks. A reply that repeats an earlier abort does not count.
 fn has_failed_checks(reply: &Reply) -> bool {
     match reply {
         Reply::Decided(decision) => {

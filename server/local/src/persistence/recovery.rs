@@ -181,7 +181,7 @@ fn open_streams(
             journal.append(stream, &record);
         }
     }
-    // Whatever the policy: otherwise a crash could make the next process use the same versions.
+    // Sync under every `--fsync` policy. Otherwise a crash could make the next process reuse versions.
     journal.sync_first_records()?;
     Ok(OpenedShards {
         shards: shards.into_iter().flatten().collect(),

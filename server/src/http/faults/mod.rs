@@ -82,7 +82,7 @@ impl<S: Shards> App<S> {
             if fault == Fault::default() {
                 return Ok(request.run().await);
             }
-            // Like the real fault, it takes its course when the client stops waiting.
+            // Spawned, so that the fault continues when the client stops waiting, as a real fault would.
             let injected = tokio::spawn(inject(fault, request, possible)).await;
             injected.map_err(|_| database::Error::Unknown.into())
         })
@@ -153,7 +153,7 @@ impl<S: Shards> HeldRequest<S> {
         handler.await.unwrap_or_else(Rejection::into_response)
     }
 
-    /// Gives the request its fate. Returns its response, if it is carried out now.
+    /// Carries out the request now, later or never, as `committed` says. Returns the response if the request runs now.
     async fn settle(self, committed: Committed) -> Option<Response<ResponseBody>> {
         match committed {
             Committed::Yes => return Some(self.run().await),

@@ -1,4 +1,4 @@
-//! The keys that a restore reads: those of a backup, or of one moment of a followed backup.
+//! The source of the keys that a restore reads: a backup, or one moment of a continuous backup.
 
 use std::path::Path;
 
@@ -52,7 +52,7 @@ impl Origin {
 }
 
 fn find(archive: &Archive, choice: Choice, warnings: &mut Vec<String>) -> Result<Moment, Failure> {
-    // After a gap the database may have lost its data, so that the last moment is not the one that the user wants.
+    // The database may have lost its data in a gap, so the user may want an earlier moment than the last.
     if choice == Choice::Last
         && let Some(gaps) = archive.gaps()?
     {

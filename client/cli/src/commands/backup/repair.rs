@@ -30,13 +30,13 @@ use crate::{
     },
 };
 
-/// The error of a time to live by its rounding and by the clocks of two machines.
+/// The tolerance for a time to live. It covers rounding and the clock difference between two machines.
 const TTL_ERROR: Duration = Duration::from_secs(5);
 
 /// The keys of the backup, with their values and times to live.
 type Saved = BTreeMap<Key, (Value, Option<Ttl>)>;
 
-/// The treatment of keys that differ from the backup, or that it lacks.
+/// The treatment of keys that differ from the backup, or are missing from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Newer {
     Refuse,
@@ -164,8 +164,8 @@ async fn read(origin: &mut Origin, prefix: &str, newer: Newer) -> Result<Saved, 
     Ok(saved)
 }
 
-/// Whether a key that had the time to live `saved` has only aged since, by at most `age`. Keys age less while their
-/// cluster is down.
+/// Whether `present` is the time to live `saved`, reduced by at most `age`. The reduction may be smaller, since keys do
+/// not age while their cluster is down.
 fn has_only_aged(saved: Option<Ttl>, present: Option<Ttl>, age: Duration) -> bool {
     let (Some(saved), Some(present)) = (saved.map(Duration::from), present.map(Duration::from))
     else {
@@ -198,7 +198,7 @@ async fn keys_of_sessions(
     Ok(keys)
 }
 
-/// A key counts as equal if it has the same value, and its time to live has only aged. `age` is that of the backup.
+/// A key counts as equal if it has the same value, and its time to live has only aged. `age` is the age of the backup.
 async fn compare(
     client: &Client,
     prefix: &str,
@@ -223,8 +223,8 @@ async fn compare(
                 .push((Mutation::Delete { key: entry.key }, version)),
         }
     }
-    // A backup has a time to live for a key of a session. The key itself lives as long as its session, and must stay
-    // so.
+    // A backup stores a session's key with a time to live. In the database that key lives as long as its session, and
+    // the repair must not change that.
     let with_saved_ttl = retimed.iter().filter(|(_, _, saved, _)| saved.is_some());
     let own_ttls: BTreeMap<_, _> = with_saved_ttl
         .map(|(key, own, ..)| (key.clone(), *own))

@@ -73,7 +73,8 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
     }
 }
 
-/// Warns a repair from the archive of another database. That is no error: a database that was restored has a new id.
+/// Returns a warning if a repair uses the archive of another database. This is not an error, because a restored
+/// database has a new id.
 async fn other_database_warning(
     context: &Context,
     options: &Restore,

@@ -50,7 +50,7 @@ pub(super) struct Done {
     pub(super) given_up: u64,
     pub(super) audits: u64,
     pub(super) elapsed: Duration,
-    /// The total of an audit that found another one than the initial total.
+    /// The total that an audit has found, if it differs from the initial total.
     pub(super) wrong_total: Option<u64>,
     /// The first failure that ended the run early.
     pub(super) failure: Option<Failure>,

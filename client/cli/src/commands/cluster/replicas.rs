@@ -46,7 +46,7 @@ pub(crate) async fn set(context: &Context, options: &Replicas) -> Result<(), Fai
             format!("this leaves {count} of {present} copies of the data: confirm with --yes");
         return Err(Failure::new(Exit::Refused, what));
     }
-    // A deployment repeats the command, also before the upgrade of a cluster that could not change its replicas.
+    // A deployment may repeat the command on a cluster whose protocol is still too old to change replicas.
     if before.replicas.is_none() && usize::from(count) == present {
         return done(context, &summary(count, present));
     }
@@ -66,7 +66,8 @@ pub(crate) async fn set(context: &Context, options: &Replicas) -> Result<(), Fai
     }
 }
 
-/// The number of replicas of each shard, if all have as many of `count` as the members allow.
+/// Returns the number of replicas per shard, once every shard has reached the target. The target is `count`, capped at
+/// the number of members.
 fn settled_copies(overview: &ClusterOverview, count: u8) -> Option<usize> {
     let status = &overview.report.status;
     let copies = usize::from(count).min(status.members.len());

@@ -57,7 +57,7 @@ pub(crate) async fn reshard(context: &Context, options: &Reshard) -> Result<(), 
     let finished = format!("the cluster has {count} shards");
     let before = client.cluster_overview().await?;
     let has_the_patterns = partitioning.is_empty() || partitioning.patterns() == before.partitions;
-    // A deployment repeats the command, also before the upgrade of a cluster that could not split its shards.
+    // A deployment may repeat the command on a cluster whose protocol is still too old to split shards.
     if has_the_patterns
         && before.target_shards.is_none()
         && shard_count(&before.report.status) == target

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::commands::cluster::{copies, shard_count};
 
-// The page and the alert rules have the same thresholds.
+// The status page and the alert rules have the same thresholds.
 const FULL_PERCENT: u64 = 90;
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const CERTIFICATE_DAYS_MIN: u64 = 14;
@@ -179,7 +179,7 @@ fn members(survey: &Survey, report: &mut Report) {
             let is_member = |node: &Node| node.cluster.node == Some(member.node);
             let is_missed = matches!(member.state, MemberState::Silent | MemberState::Dead);
             if is_missed && survey.nodes.iter().any(is_member) {
-                // The whole cluster declares a death, so it does not tell whose link is cut.
+                // The state "dead" is cluster-wide, so it does not show which node's link is cut.
                 let detail = match member.state {
                     MemberState::Dead => format!("{} counts as dead, but is running", member.name),
                     _ => format!("no contact with {}, which is running", member.name),
@@ -196,8 +196,8 @@ fn members(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// Reports the problems that nodes see at each other. The metrics of a node that has responded show its
-/// disk and memory.
+/// Reports the problems that nodes see in other nodes. If a node has responded, its disk and memory are judged by its
+/// metrics instead.
 fn node_problems(survey: &Survey, report: &mut Report) {
     let seen = survey.nodes.iter().flat_map(|node| &node.problems);
     let seen: BTreeMap<_, _> = seen
@@ -261,13 +261,14 @@ fn groups(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// Reports shards that are too few for the nodes, or so large that a further node would relieve no other one.
+/// Reports if there are too few shards to use all nodes, or if the shards are so large that adding a node would not
+/// help.
 fn shards(survey: &Survey, report: &mut Report) {
     let (shards, members) = (shard_count(&survey.cluster), survey.cluster.members.len());
     if shards == 0 || survey.nodes.iter().any(|node| node.is_resharding) {
         return;
     }
-    // With fewer than three replicas, more of those come first.
+    // Assume at least three replicas: a cluster with fewer should add replicas before it adds shards.
     let used = shards * copies(&survey.cluster).max(3);
     if used < members {
         let detail = format!(
@@ -295,7 +296,7 @@ fn shards(survey: &Survey, report: &mut Report) {
 
 /// Shows the patterns, and reports a shard that its partitions have made much larger than the others.
 fn partitions(survey: &Survey, report: &mut Report) {
-    // The page has the same thresholds.
+    // The status page has the same thresholds.
     const UNEVEN_FACTOR: u64 = 3;
     const UNEVEN_BYTES_MIN: u64 = 64 << 20;
     let Some(node) = survey.nodes.iter().find(|node| !node.partitions.is_empty()) else {

@@ -45,10 +45,10 @@ pub(super) struct Node {
     pub(super) is_resharding: bool,
     /// The patterns of the partitions.
     pub(super) partitions: Vec<String>,
-    /// The size of each shard, as far as it knows them.
+    /// The size of each shard, if the node knows it.
     pub(super) shard_bytes: Vec<Option<u64>>,
     pub(super) cluster: ClusterStatus,
-    /// The problems that it sees at all nodes.
+    /// The problems that this node sees at all nodes.
     pub(super) problems: Vec<NodeProblem>,
     pub(super) metrics: Metrics,
     /// Fails without an admin token, and on older releases.

@@ -119,7 +119,7 @@ struct Run {
     sent: u64,
     /// Groups that were sent but are not completely written, by number, with the line to resume from.
     unwritten: BTreeMap<u64, u64>,
-    /// Line to resume from once all of them are written.
+    /// The line to resume from once all groups that were sent are written.
     next_line: u64,
     /// The number of keys that had a value and kept it.
     kept: u64,

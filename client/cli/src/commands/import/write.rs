@@ -66,7 +66,8 @@ impl Writer {
             let error = match result {
                 Ok(effect) => {
                     if part.len() == 1 {
-                        // Unlike a commit, a PUT acknowledges no earlier outcome. After an error they expire.
+                        // Unlike a commit, a PUT does not acknowledge earlier outcomes. If this call fails, the
+                        // outcomes expire.
                         let _ = self.client.acknowledge_outcomes().await;
                     }
                     for record in part {

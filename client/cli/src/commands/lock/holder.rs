@@ -29,7 +29,7 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The wait for the notice of a Ctrl-C that has ended a command, but not its children.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The longest wait for the look at the key after a command has succeeded.
+/// The timeout of the check that the key is still held, after the command has succeeded.
 const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -172,7 +172,7 @@ impl Holder<'_> {
         let (grace, lost) = (self.terms.kill_after, || {
             self.lost(": the command was ended")
         });
-        // A slow acquisition has used up time. The command should not begin in its grace.
+        // Renew after a slow acquisition, so that the command does not start within its grace period.
         if session.time_left() < session.ttl() / 2 {
             let _ = timeout(session.time_left(), session.renew()).await;
         }
@@ -207,7 +207,8 @@ impl Holder<'_> {
         Err(lost())
     }
 
-    /// Fails if the key was deleted since the last renewal. Without a response the session's time has to suffice.
+    /// Fails if the key was deleted since the last renewal. Succeeds if the server does not respond, and then relies on
+    /// the session's time to live.
     async fn check_still_held(&self, leadership: &Leadership) -> Result<(), Failure> {
         let found = timeout(LAST_CHECK_TIMEOUT, self.context.client.stat(self.name)).await;
         match found {

@@ -102,7 +102,7 @@ impl ProcessTree {
     pub(super) fn signal(&mut self, scope: Scope, signal: Signal) {
         let mut others = self.members(scope);
         let is_in = |pid: &Pid, group| getpgid(Some(*pid)) == Ok(group);
-        // The id of a group without members may belong to a stranger by now.
+        // The id of an empty process group may have been reused by an unrelated process.
         let first = self
             .group
             .filter(|group| others.iter().any(|pid| is_in(pid, *group)));

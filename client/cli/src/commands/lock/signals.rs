@@ -21,7 +21,8 @@ pub(super) const END_REQUESTS: [Signal; 4] = [
 /// The signals whose meaning the command defines.
 const MESSAGES: [Signal; 3] = [Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGALRM];
 
-/// The signal by which the front tells the keeper of a typed one. The command has got that from the terminal.
+/// The signal by which the front tells the keeper that the user has typed a signal, such as Ctrl-C. The command has
+/// already received the typed signal from the terminal.
 pub(super) const TYPED_NOTICE: Signal = Signal::SIGVTALRM;
 
 pub(super) struct Received {

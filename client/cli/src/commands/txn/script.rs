@@ -218,7 +218,8 @@ fn add(
     Ok(bytes)
 }
 
-/// Refuses a check that reads as one of an update's result, since the server tests the old value.
+/// Refuses a check of a value that follows an update of the same key. The check would appear to test the update's
+/// result, but the server tests the old value.
 fn check_order(key: &Key, test: &ValueTest, earlier: &[Mutation]) -> Result<(), Failure> {
     let is_updated = earlier
         .iter()

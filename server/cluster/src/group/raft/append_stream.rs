@@ -75,8 +75,8 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
                 }
             };
             let last = request.entries.last().map(RaftEntry::log_id).or(before);
-            // A follower that is catching up must not be slowed down. Nor must one that learns of locks: the
-            // requests at its node wait until it has applied their release.
+            // A follower that is catching up must not be slowed down. The same holds for a follower that receives
+            // locks: requests at its node wait until it has applied their release.
             let may_trail = !request.entries.iter().any(needs_sync::<S>)
                 && has_entries
                 && log.last_position() == last.as_ref().map(position);

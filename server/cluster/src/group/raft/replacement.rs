@@ -44,7 +44,8 @@ impl OwnRequest {
     }
 }
 
-/// The latest request that a leader has got. A follower repeats its request, so one place is enough.
+/// The latest replacement request that a leader has received. Followers repeat their requests, so storing one request
+/// is enough.
 #[derive(Default)]
 pub(super) struct FollowerRequest(Mutex<Option<(ReplicaId, Instant)>>);
 

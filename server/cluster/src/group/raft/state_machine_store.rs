@@ -54,7 +54,7 @@ pub(super) struct AppliedState<S> {
     pub(super) membership: StoredMembership,
     pub(super) fingerprints: FingerprintHistory,
     pub(super) state: S,
-    /// Whether `state` only stands in for one that is being restored. It belongs to no position in the log.
+    /// Whether `state` is only a placeholder while the real state is being restored. A placeholder has no log position.
     pub(super) is_hollow: bool,
     /// The number of snapshots that have replaced the state since the start.
     pub(super) installed_snapshots: usize,

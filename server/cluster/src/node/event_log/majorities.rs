@@ -85,7 +85,8 @@ impl Majorities {
         )))
     }
 
-    /// Waits until all lost groups are available, or no further one has become so.
+    /// Reports the groups that have regained their majority. The report is delayed until all lost groups are back, or a
+    /// round brings no change.
     fn find_regained(&mut self) -> Option<Line> {
         let mut regained = self.lost.clone();
         regained.retain(|group| !self.unavailable.contains_key(group));
@@ -99,7 +100,7 @@ impl Majorities {
     }
 }
 
-/// The nodes that respond, and whose disks do.
+/// The responsive nodes whose disks do not hang.
 fn present_nodes(status: &NodeStatus) -> BTreeSet<NodeId> {
     let is_stalled = |name: &str| {
         let mut problems = status.problems.iter();
@@ -110,7 +111,7 @@ fn present_nodes(status: &NodeStatus) -> BTreeSet<NodeId> {
     present.map(|node| node.node).collect()
 }
 
-/// Whether the `present` nodes are no majority of the group's voters.
+/// Whether the `present` nodes fall short of a majority of the group's voters.
 fn lacks_voters(group: &GroupStatus, present: &BTreeSet<NodeId>) -> bool {
     let mut sets = group.voters.iter();
     sets.any(|voters| 2 * voters.intersection(present).count() <= voters.len())

@@ -29,7 +29,7 @@ use members::Members;
 /// Time between two statuses.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The rounds after its start in which a node that has not been ready takes its peers to be starting too.
+/// For this many rounds after its start, a node that has never been ready assumes that its peers are starting too.
 const START_ROUNDS: u32 = 15;
 
 /// Logs events until the node stops.

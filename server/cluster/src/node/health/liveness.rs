@@ -25,7 +25,7 @@ pub(crate) async fn update_map(groups: &Groups, liveness: Vec<Liveness>) {
     }
 }
 
-/// Whether the map has another state of this member. A member that has left as planned keeps its shards.
+/// Whether `liveness` differs from the member's state in the map. A member that has left as planned keeps its shards.
 fn is_news(map: &ClusterMap, liveness: Liveness) -> bool {
     let member = map.member(liveness.node);
     member.is_some_and(|member| match member.state {

@@ -39,7 +39,7 @@ pub enum ProblemKind {
     ReshardingStalled(SplitObstacle),
     /// It cannot store the copy of this shard, because of this error.
     CopyFails(ShardId, String),
-    /// It does not reach the node of this name, which runs.
+    /// The node cannot reach the named node, although that node is running.
     CutOff(String),
     /// It votes in this shard, and stays behind the leader.
     ReplicaLags(ShardId),

@@ -12,7 +12,7 @@ use crate::node_health::SplitObstacle;
 /// The time without progress after which a split is a problem. An election or a short snapshot takes less.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The latest obstacle of a split, and the time of the first one since its last progress.
+/// The latest obstacle of a split, and the time of the first obstacle since the split last advanced.
 #[derive(Debug, Default)]
 pub(crate) struct Standstill(Mutex<Option<(SplitObstacle, Instant)>>);
 

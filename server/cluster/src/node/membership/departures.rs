@@ -1,4 +1,4 @@
-//! Retires removed nodes from the cluster map once they have no part any more.
+//! Retires removed nodes from the cluster map once they belong to no group.
 //!
 //! A removed node votes, leads and holds data until its last replica is retired. The map lists it as
 //! [departing](ClusterMap::departing) so long, and all nodes probe it and ask it in a recovery.

@@ -56,7 +56,7 @@ impl Relocation {
         let Some(reason) = self.keep_address_listed().await else {
             return;
         };
-        // Its planned stop would mark the other process as `LEFT`.
+        // Stop calling peers. Otherwise this process's shutdown would mark the other process as `LEFT`.
         self.peers.addresses().permit_only(BTreeSet::new());
         if reason == ExitReason::Copy {
             self.disk.mark_as_copy(&self.groups.info.peer_addr);

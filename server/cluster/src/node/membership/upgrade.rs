@@ -11,8 +11,10 @@ use crate::{
     peer::Peers,
 };
 
-/// Raises the version to the lowest of `offers`, if this node leads the members group and all members
-/// have made one. A removed node may run an earlier release, and would exit: the version waits while one votes.
+/// Raises the version to the lowest of `offers`, if this node leads the members group and every member has made an
+/// offer.
+///
+/// The version stays while a removed node still votes, because that node may run an earlier release and would exit.
 pub(crate) async fn raise_protocol(
     groups: &Groups,
     peers: &Peers,

@@ -129,8 +129,7 @@ impl ManualRecovery<'_> {
     ) -> Result<(), AdminError> {
         let summaries = summaries_of_group(summaries, GroupId::MEMBERS);
         let placement = self.groups.map(|map| Placement {
-            // The map never orders a survivor to begin an epoch of this group, so there is none to
-            // wait for.
+            // The map never orders a survivor to begin an epoch of this group, so there is no survivor to wait for.
             survivor: NodeId::NONE,
             ..map.members_placement().clone()
         });

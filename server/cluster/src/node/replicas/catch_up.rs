@@ -38,7 +38,7 @@ impl CatchUp {
     pub(crate) async fn run(self) {
         let mut targets = LogEnds::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            // A target stays within its term: under constant writes a moving one would never be reached.
+            // Update a target only in a new term. Under constant writes a moving target would never be reached.
             for (group, end) in leaders_log_ends(&self.groups, &self.peers).await {
                 if targets
                     .get(&group)
@@ -63,7 +63,7 @@ impl CatchUp {
     }
 }
 
-/// Returns whether the slot has no replica that lags. Ends the abstention of one that has caught up.
+/// Returns whether the slot is empty or its replica has caught up. Ends the abstention of a replica that has caught up.
 async fn check_slot<S: StateMachine>(
     group: GroupId,
     slot: &ReplicaSlot<S>,

@@ -18,8 +18,10 @@ use crate::node::health::memory::LocalMemory;
 /// Time after which a request is forgotten. A leader repeats it until the replica votes.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(5);
 
-/// The part of its limit that a node accepts beyond the limit. Writes in flight let a full node exceed its
-/// limit a little, and an equal node must be able to replace it.
+/// A node accepts shards beyond its memory limit, by up to this fraction of the limit.
+///
+/// Writes in flight let a full node exceed its limit a little, and a node with the same limit must be able to replace
+/// it.
 const TOLERANCE_DIVISOR: u64 = 16;
 
 /// The latest request for each shard that leaders want to add to this node.

@@ -79,7 +79,7 @@ impl ReplicaRetirement {
         let created = id.created;
         let query = MembershipQuery::Shard { shard, created };
         let removed = removal_epoch(&self.peers, candidates, query).await;
-        // The leader of an earlier epoch knows nothing of the replica. One of a later epoch goes on without it.
+        // The leader of an earlier epoch knows nothing of the replica. The leader of a later epoch goes on without it.
         if removed < Some(replica.epoch()) {
             return;
         }

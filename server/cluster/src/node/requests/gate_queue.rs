@@ -1,4 +1,4 @@
-//! The way of requests to the [gatekeeper](super::gatekeeper).
+//! The queue that carries requests to the [gatekeeper](super::gatekeeper).
 
 use std::time::Duration;
 

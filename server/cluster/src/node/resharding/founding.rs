@@ -37,7 +37,8 @@ impl Resharder {
             if slot.is_unused() && !self.admin.local_shards.lifecycle.is_stopping() {
                 match self.factory.start_shard(child, Epoch::FIRST, id).await {
                     Ok(replica) => {
-                        // Before any message can reach it: after a vote it could not write the membership.
+                        // Initialize the replica before any message can reach it. After a vote it could not write the
+                        // membership.
                         let _ = replica.initialize(founders).await;
                         return fence.replace(Epoch::FIRST, Some(replica));
                     }

@@ -39,7 +39,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The length of a pause, relative to the page or sweep before it. A split thus works for a fifth of its duration.
 const PAUSE_PER_WORK: u32 = 4;
 
-/// What the loops share.
+/// The state that the loops share.
 struct Resharder {
     groups: Arc<Groups>,
     admin: Admin,

@@ -47,13 +47,14 @@ impl Resharder {
         if !self.has_enough_voters(child, parent) {
             return Err(SplitObstacle::LacksVoters(child));
         }
-        // An abort by id knows no home, so the child gets a copy of each.
+        // An abort by id does not name its home, so the child gets a copy of every such abort.
         let aborts = parent.read_with(|replica| replica.shard().memory_use().aborts);
         let memory = self.admin.local_shards.health.memory.budget.report();
         if !memory.has_room_for_aborts(aborts, layout.count().saturating_add(1)) {
             return Err(SplitObstacle::AbortsFull);
         }
-        // It also gets each outcome from before the partitions. After the first split these only expire.
+        // The child also gets each outcome from before the partitions. After the first split no such outcomes are
+        // added.
         let outcomes = parent.read_with(|replica| replica.shard().unpartitioned_outcome_bytes());
         if outcomes * u64::from(layout.count().get()) > COPIED_OUTCOME_POOLS * memory.outcomes_max()
         {

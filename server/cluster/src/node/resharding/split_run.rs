@@ -122,7 +122,7 @@ impl Run<'_> {
                     .standstill()
                     .meet(SplitObstacle::NoRoom(child));
                 tracing::warn!(%shard, %child, "a split waits: a node lacks the memory or the disk space for the new shard");
-                // A further run empties the child, so that clients have its memory meanwhile.
+                // Begin another run to empty the child. That frees the child's memory for clients during the pause.
                 self.attempt = AttemptId((self.resharder.random)());
                 let _ = self.begin().await;
                 self.parent
