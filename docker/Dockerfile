@@ -37,7 +37,7 @@ COPY docker/context/ /
 FROM rust:1-slim-bookworm AS build
 WORKDIR /src
 COPY . .
-# For `--version`, since the context has no .git: --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)"
+# For `--version`, if the sources are not a plain clone: --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)"
 ARG SOURCE_COMMIT
 # Statically linked. --target keeps the flag away from proc-macros, which cannot be static.
 RUN RUSTFLAGS="-C target-feature=+crt-static" \

@@ -27,6 +27,7 @@ fn find_commit() -> Option<String> {
         .or_else(packaged_commit)
         .or_else(checked_out_commit)
         .or_else(|| abbreviate(&env::var("SOURCE_COMMIT").ok()?))
+        .or_else(docker_context_commit)
 }
 
 /// Returns the first seven digits, or `None` if `commit` is not a hash.
@@ -47,7 +48,7 @@ fn checked_out_commit() -> Option<String> {
     // A copy of the sources may lie inside the repository of another project. Each package that uses this script is at
     // most two folders below TranDB's root.
     let root = git(&["rev-parse", "--show-cdup"])?;
-    if root.len() > "../../".len() || !Path::new(&root).join("common/checker/build.rs").exists() {
+    if root.len() > "../../".len() || !is_root(&root) {
         return None;
     }
     for name in ["HEAD", "refs/heads", "reftable"] {
@@ -58,6 +59,31 @@ fn checked_out_commit() -> Option<String> {
         }
     }
     abbreviate(&git(&["rev-parse", "HEAD"])?)
+}
+
+/// Reads `HEAD` without git. Docker's build context has only the references of `.git`: see `.dockerignore`.
+fn docker_context_commit() -> Option<String> {
+    let root = ["..", "../.."].into_iter().find(|path| is_root(path))?;
+    let read = |name: &str| {
+        let path = format!("{root}/.git/{name}");
+        let text = fs::read_to_string(&path).ok()?;
+        println!("cargo::rerun-if-changed={path}");
+        Some(text)
+    };
+    let head = read("HEAD")?;
+    let Some(branch) = head.trim().strip_prefix("ref: ") else {
+        return abbreviate(&head);
+    };
+    if let Some(commit) = read(branch) {
+        return abbreviate(&commit);
+    }
+    let packed = read("packed-refs")?;
+    let mut references = packed.lines().filter_map(|line| line.split_once(' '));
+    abbreviate(references.find(|(_, name)| *name == branch)?.0)
+}
+
+fn is_root(path: &str) -> bool {
+    Path::new(path).join("common/checker/build.rs").exists()
 }
 
 fn git(arguments: &[&str]) -> Option<String> {

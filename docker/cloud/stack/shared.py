@@ -1,6 +1,7 @@
 """The resources that all nodes use."""
 
 import re
+import subprocess
 from pathlib import Path
 
 from aws_cdk import Aws, Duration, IgnoreMode, RemovalPolicy
@@ -19,6 +20,15 @@ from .settings import ECR_IMAGE, Settings
 
 REPOSITORY = Path(__file__).parents[3]
 RUNTIME = REPOSITORY / "docker" / "cloud" / "runtime"
+
+
+def _source_commit() -> str:
+    """Returns the commit that the image's `--version` prints, or "" outside a clone."""
+    command = ["git", "--git-dir", str(REPOSITORY / ".git"), "rev-parse", "HEAD"]
+    try:
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
+    except (OSError, subprocess.CalledProcessError):
+        return ""
 
 
 class Shared(Construct):
@@ -86,7 +96,10 @@ class Shared(Construct):
             directory=str(REPOSITORY),
             file="docker/Dockerfile",
             ignore_mode=IgnoreMode.DOCKER,
-            exclude=["docker/context/trandb*"],
+            exclude=["docker/context/trandb*", ".git"],
+            build_args={"SOURCE_COMMIT": _source_commit()},
+            # A commit that changes no source of the image must not restart the nodes.
+            invalidation=ecr_assets.DockerImageAssetInvalidationOptions(build_args=False),
             platform=ecr_assets.Platform.LINUX_ARM64 if is_arm else ecr_assets.Platform.LINUX_AMD64,
         )
         return ecs.ContainerImage.from_docker_image_asset(asset)
