@@ -183,3 +183,13 @@ for (const page of ["docs/building/javascript.md", "client/javascript/README.md"
     }
   });
 }
+
+test("the stale read prints value and age", async (t) => {
+  const { client } = await start(t);
+  await client.put("theme", "dark");
+  const [code] = await codeBlocks("docs/building/stale-reads.md");
+  const { example } = await load(`export async function example(db, console) {\n${code}}`);
+  const printed = [];
+  await example(client, { log: (...values) => printed.push(values) });
+  assert.deepEqual(printed, [["dark", 0]]);
+});

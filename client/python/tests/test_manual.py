@@ -227,6 +227,13 @@ def test_the_examples_run(server, rival, monkeypatch, blocks):
     assert rival.count() >= 2
 
 
+def test_the_stale_read_prints_value_and_age(rival, capsys):
+    rival.put("theme", "dark")
+    (example,) = code_blocks("docs/building/stale-reads.md")
+    exec(example, {"db": rival})
+    assert capsys.readouterr().out == "b'dark' 0.0\n"
+
+
 def test_the_fixtures_start_a_server(pytester, tmp_path):
     (tmp_path / "keys").write_text('{"key":"k","text":"loaded"}')
     more = f"""

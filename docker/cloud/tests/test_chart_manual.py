@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from .chart import CHART, ROLLBACK_HOOK, SECURE, HelmError, helm, pod_template, render
+from .chart import CHART, ROLLBACK_HOOK, SECURE, VERSIONS, HelmError, helm, pod_template, render
 
+MANUAL = (CHART.parents[2] / "docs/operating/kubernetes.md").read_text()
 SHRINK_HOOK = "Job/trandb-shrink"
 
 
@@ -79,10 +80,18 @@ def test_shrink_ends_within_the_documented_timeout(default: dict[str, Any]) -> N
 
 
 def test_documented_upgrades_update_the_pods_before_the_splits() -> None:
-    manual = (CHART.parents[2] / "docs/operating/kubernetes.md").read_text()
-    rolling = [command for command in re.findall(r"helm upgrade [^`\n]*", manual) if "OnDelete" not in command]
+    rolling = [command for command in re.findall(r"helm upgrade [^`\n]*", MANUAL) if "OnDelete" not in command]
     assert rolling
     assert [command for command in rolling if "--wait" not in command] == []
+
+
+def test_chart_accepts_the_documented_values() -> None:
+    commands = re.findall(r"^ +helm (?:install|upgrade) trandb (\S+) (.*)", MANUAL, re.MULTILINE)
+    assert commands
+    for chart, flags in commands:
+        assert CHART.parents[2] / chart == CHART
+        values = ",".join(re.findall(r"--set (\S+)", flags))
+        helm("template", "trandb", "--kube-version", VERSIONS[0], "--set", values)
 
 
 @pytest.mark.parametrize("hook", [SHRINK_HOOK, ROLLBACK_HOOK])

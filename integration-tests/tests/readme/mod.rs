@@ -1,0 +1,255 @@
+//! The commands of the README and of the manual, run as written against fresh servers.
+
+mod command_lines;
+mod scripts;
+mod snippets;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use trandb_integration_tests::process::ServerProcess;
+use trandb_processes::{command_without_trandb_variables, free_address, profile_dir};
+
+/// The server's address in the pages.
+const ADDRESS: &str = "127.0.0.1:8080";
+
+/// Printed between the outputs of two commands.
+const SEPARATOR: &str = "-- next command --";
+
+/// A command and its output.
+#[derive(Debug, Default)]
+struct Example {
+    command: String,
+    output: String,
+}
+
+/// The commands of all `console` blocks. A line that begins with `> ` continues its command.
+fn examples(markdown: &str) -> Vec<Example> {
+    let mut examples: Vec<Example> = Vec::new();
+    let blocks = markdown.split("```console\n").skip(1);
+    for line in blocks.flat_map(|block| block.lines().take_while(|line| *line != "```")) {
+        if let Some(command) = line.strip_prefix("$ ") {
+            examples.push(Example {
+                command: command.to_owned(),
+                ..Example::default()
+            });
+            continue;
+        }
+        let example = examples.last_mut().expect("a block begins with a command");
+        let text = match line.strip_prefix("> ") {
+            Some(continued) if example.output.is_empty() => {
+                example.command += "\n";
+                example.command += continued;
+                continue;
+            }
+            _ => line,
+        };
+        example.output += text;
+        example.output += "\n";
+    }
+    examples
+}
+
+/// Replaces versions and transaction ids, which differ in each run.
+fn without_ids(text: &str) -> String {
+    let is_id_char = |c: char| c.is_ascii_hexdigit() || c == '-';
+    let mut result = String::new();
+    let mut rest = text;
+    while let Some(start) = rest.find(is_id_char) {
+        let (before, word) = rest.split_at(start);
+        let end = word.find(|c| !is_id_char(c)).unwrap_or(word.len());
+        let is_id = end >= 12 && word[..end].contains(|c: char| c.is_ascii_digit());
+        result += before;
+        result += if is_id { "ID" } else { &word[..end] };
+        rest = &word[end..];
+    }
+    (result + rest).trim().to_owned()
+}
+
+/// Compares two texts. A `…` in `expected` stands for any text, and takes the white space around it.
+fn matches(output: &str, expected: &str) -> bool {
+    let Some((first, rest)) = expected.split_once('…') else {
+        return output == expected;
+    };
+    output.strip_prefix(first.trim_end()).is_some_and(|output| {
+        let mut starts = (0..=output.len()).filter_map(|start| output.get(start..));
+        starts.any(|output| matches(output, rest.trim_start()))
+    })
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read_page(name: impl AsRef<Path>) -> String {
+    fs::read_to_string(root().join(name)).expect("a page")
+}
+
+/// Returns the language and the code of each block, with continued lines joined. An indented block
+/// has an empty language.
+fn blocks(markdown: &str) -> Vec<(String, String)> {
+    let mut blocks = Vec::new();
+    for (index, part) in markdown.replace("\\\n", "").split("```").enumerate() {
+        if index % 2 == 1 {
+            let (language, code) = part.split_once('\n').expect("a fenced block");
+            blocks.push((language.to_owned(), code.to_owned()));
+            continue;
+        }
+        for code in part.split("\n\n").filter(|text| text.starts_with("    ")) {
+            let lines: Vec<_> = code.lines().map(str::trim_start).collect();
+            blocks.push((String::new(), lines.join("\n")));
+        }
+    }
+    blocks
+}
+
+#[test]
+fn readme_commands_print_what_it_says() {
+    let examples = examples(&read_page("README.md"));
+    assert!(examples.len() > 8, "{examples:?}");
+    let (server, folder) = (
+        ServerProcess::start(&[]),
+        tempfile::tempdir().expect("a folder"),
+    );
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+fn security_commands_print_what_it_says() {
+    let page = read_page("docs/operating/security.md");
+    let (setup, rest) = page.split_once("\n    trandb-server ").expect("a server");
+    let (flags, requests) = rest.split_once('\n').expect("requests");
+    let folder = tempfile::tempdir().expect("a folder");
+    let run = |markdown: String, address: &str| check(&examples(&markdown), address, folder.path());
+    run(
+        format!("{setup}```console\n$ declare -p token > variables"),
+        "127.0.0.1:1",
+    );
+    let words: Vec<_> = flags.split(' ').collect();
+    let flags: Vec<_> = words
+        .chunks(2)
+        .map(|pair| format!("{}={}", pair[0], folder.path().join(pair[1]).display()))
+        .collect();
+    let server = ServerProcess::start(&flags.iter().map(String::as_str).collect::<Vec<_>>());
+    run(
+        format!("```console\n$ . ./variables\n```\n{requests}"),
+        &server.address().to_string(),
+    );
+}
+
+/// Returns a shell in which the programs use `address` by default.
+fn bash(script: &str, address: &str, folder: &Path) -> Command {
+    let path = format!(
+        "{}:{}",
+        profile_dir().display(),
+        env::var("PATH").unwrap_or_default()
+    );
+    let mut command = command_without_trandb_variables(Path::new("bash"));
+    command
+        .args(["-c", script])
+        .env("PATH", path)
+        .env("TRANDB_ENDPOINT", format!("http://{address}"))
+        .env("TRANDB_LISTEN", address)
+        .current_dir(folder);
+    command
+}
+
+/// Runs the examples in one shell, and compares their outputs.
+fn check(examples: &[Example], address: &str, folder: &Path) {
+    let commands: Vec<&str> = examples.iter().map(|one| one.command.as_str()).collect();
+    let script = commands.join(&format!("\necho; echo '{SEPARATOR}'\n"));
+    let run = bash(&script.replace(ADDRESS, address), address, folder)
+        // A watch in the background would keep a pipe open.
+        .stderr(std::process::Stdio::null())
+        .output()
+        .expect("bash");
+    let printed = String::from_utf8(run.stdout).expect("UTF-8");
+    let outputs: Vec<&str> = printed.split(SEPARATOR).collect();
+    assert_eq!(outputs.len(), examples.len(), "{printed}");
+    for (example, output) in examples.iter().zip(outputs) {
+        let command = &example.command;
+        let (output, expected) = (without_ids(output), without_ids(&example.output));
+        assert!(
+            matches(&output, &expected),
+            "$ {command}\n{output}\n-- expected --\n{expected}"
+        );
+    }
+}
+
+#[test]
+fn newcomer_commands_print_what_it_says() {
+    let examples = examples(&read_page("docs/start/coming-from.md"));
+    assert!(examples.len() > 20, "{examples:?}");
+    let (server, folder) = (
+        ServerProcess::start(&[]),
+        tempfile::tempdir().expect("a folder"),
+    );
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+fn test_double_commands_print_what_it_says() {
+    let examples = examples(&read_page("docs/building/test-double.md"));
+    assert!(examples.len() > 3, "{examples:?}");
+    let server = ServerProcess::start(&["--testing"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+fn unknown_outcome_commands_print_what_it_says() {
+    let examples = examples(&read_page("docs/concepts/unknown-outcomes.md"));
+    assert!(examples.len() > 3, "{examples:?}");
+    let server = ServerProcess::start(&[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+fn building_commands_print_what_they_say() {
+    for page in [
+        "keys",
+        "ranges",
+        "snapshots",
+        "sessions",
+        "command",
+        "modelling",
+        "stale-reads",
+    ] {
+        let examples = examples(&read_page(format!("docs/building/{page}.md")));
+        assert!(examples.len() > 2, "{examples:?}");
+        let server = ServerProcess::start(&[]);
+        let folder = tempfile::tempdir().expect("a folder");
+        check(&examples, &server.address().to_string(), folder.path());
+    }
+}
+
+/// Only the first line is compared: on a loaded machine, a short run may reach no verdict.
+#[test]
+fn verify_command_announces_what_it_says() {
+    let mut examples = examples(&read_page("docs/operating/verify.md"));
+    let first = examples.first_mut().expect("an example");
+    first.command += " 2>&1";
+    first.output = format!("{}…", first.output.lines().next().expect("a line"));
+    let server = ServerProcess::start(&[]);
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, &server.address().to_string(), folder.path());
+}
+
+/// The tutorial starts and ends its own servers.
+#[test]
+fn tutorial_commands_print_what_it_says() {
+    let ports = [8080, 8081, 8090, 8091, 8100, 8101].map(|port| (port, free_address().to_string()));
+    let page = ports
+        .iter()
+        .fold(read_page("docs/start/tutorial.md"), |page, (port, free)| {
+            page.replace(&format!("127.0.0.1:{port}"), free)
+        });
+    let examples = examples(&page);
+    assert!(examples.len() > 30, "{examples:?}");
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, &ports[0].1, folder.path());
+}
