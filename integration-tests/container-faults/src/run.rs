@@ -20,9 +20,6 @@ use crate::{
     tally::Tally,
 };
 
-/// The workloads that find a known defect of the last release: its listings miss answered commits.
-const BROKEN_IN_LAST_RELEASE: [&str; 2] = ["listings", "mirror"];
-
 /// The load before the first wave and after the last one.
 const CALM_TIME: Duration = Duration::from_secs(3);
 
@@ -80,21 +77,14 @@ impl Run<'_> {
             tally: self.tally,
         };
         let without = self.without.iter();
-        let suite = || {
-            without
-                .clone()
-                .fold(Suite::all(), |it, name| it.without(name))
-        };
+        let suite = without.fold(Suite::all(), |suite, name| suite.without(name));
         for (number, act) in (0..).zip(&self.schedule.acts) {
             match act {
                 Act::Upgrade(wave) => {
-                    let suite = BROKEN_IN_LAST_RELEASE
-                        .into_iter()
-                        .fold(suite(), Suite::without);
                     let waves = std::slice::from_ref(wave);
                     self.under_load(&backups, waves, &suite, number).await?;
                 }
-                Act::Waves(waves) => self.under_load(&backups, waves, &suite(), number).await?,
+                Act::Waves(waves) => self.under_load(&backups, waves, &suite, number).await?,
                 Act::Disaster(disaster) => {
                     self.tally.count_fault(disaster.kind());
                     disaster::strike(deployment, disaster).await?;
