@@ -51,6 +51,20 @@ def test_problem_comes_before_a_warning(page, node):
     expect(page.locator("#verdict p")).to_contain_text(["Delete keys, or raise", "This node is not ready."])
 
 
+def test_only_tokens_with_new_delays_are_named_as_slowed(page, node):
+    real = http("GET", f"{node.url}/metrics")[1].decode()
+    totals = count(step=100)
+
+    def respond(scrape):
+        delays = {"<b>batch": next(totals), "web": 7}
+        lines = [f'trandb_token_delayed_requests_total{{token="{name}"}} {n}\n' for name, n in delays.items()]
+        scrape.fulfill(body=real + "".join(lines))
+
+    page.route("**/metrics", respond)
+    page.goto(node.url)
+    expect(page.locator("#verdict h2")).to_have_text("Token <b>batch is being slowed.")
+
+
 def test_first_256_shards_are_shown(servers, page):
     page.goto(servers.single("--shards", "257").url)
     expect(page.locator("#shards li b")).to_have_text([f"Shard {shard}" for shard in range(256)])

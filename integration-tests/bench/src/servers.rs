@@ -139,6 +139,11 @@ impl Server {
         &self.addresses
     }
 
+    /// Removes the first address from [`addresses`](Self::addresses), and returns it.
+    pub fn take_first_address(&mut self) -> SocketAddr {
+        self.addresses.remove(0)
+    }
+
     /// Returns the targets of a load.
     pub fn targets(&self) -> Targets<'_> {
         match &self.leaders {

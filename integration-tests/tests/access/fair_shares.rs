@@ -1,7 +1,15 @@
 //! The requests that a slowed token has to wait for. `just bench access` measures who is slowed.
 
+use std::{convert::Infallible, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::stream;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use trandb_http::{RequestBody, upload::IncomingBody};
+use trandb_security::{Principal, Unfinished};
 
 use super::{
     secrets::token,
@@ -10,7 +18,7 @@ use super::{
 
 #[tokio::test(start_paused = true)]
 async fn only_new_work_of_a_slowed_token_waits() {
-    let (_secrets, access) = with_tokens(
+    let (secrets, access) = with_tokens(
         &json!({"flood": {"admin": true}, "other": {"admin": true}}),
         "",
     );
@@ -19,12 +27,12 @@ async fn only_new_work_of_a_slowed_token_waits() {
     let flood = access.identify(Some(&format!("Bearer {}", token("flood")).parse().unwrap()));
     flood.share().expect("two names").set_pace(Some(1.0));
     for (name, line, seconds) in [
-        ("flood", "PUT /keys/k", 8),
+        ("flood", "PUT /keys/k", 3),
         ("other", "PUT /keys/k", 0),
         ("flood", "GET /readyz", 0),
         ("flood", "GET /cluster", 0),
         ("flood", &format!("POST /sessions/{session}/renew"), 0),
-        ("flood", "GET /keys", 8),
+        ("flood", "GET /keys", 3),
     ] {
         flood.charge(1, 0);
         let sent = Instant::now();
@@ -34,7 +42,10 @@ async fn only_new_work_of_a_slowed_token_waits() {
             "{name}: {line}"
         );
     }
-    let (_, metrics) = service.send("other", "GET /metrics", "").await;
+    // The count survives a reload.
+    secrets.set_tokens(&json!({"flood": {}, "new": {}}));
+    sleep(2 * SECOND).await;
+    let (_, metrics) = service.send("new", "GET /metrics", "").await;
     let delays: Vec<_> = metrics
         .lines()
         .filter(|line| line.starts_with("trandb_token_delayed"))
@@ -42,5 +53,54 @@ async fn only_new_work_of_a_slowed_token_waits() {
     assert_eq!(
         delays,
         [r#"trandb_token_delayed_requests_total{token="flood"} 2"#]
+    );
+}
+
+fn service_and_client() -> (Service, Principal) {
+    let (_secrets, access) = with_tokens(&json!({"app": {"admin": true}, "other": {}}), "");
+    let header = format!("Bearer {}", token("app"))
+        .parse()
+        .expect("a header");
+    (Service::new(&access), access.identify(Some(&header)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn transaction_is_charged_for_its_operations() {
+    let (service, client) = service_and_client();
+    let put = |number| json!({"op": "put", "key": format!("k{number}"), "text": ""});
+    let body = json!({"writes": (0..100).map(put).collect::<Vec<_>>()}).to_string();
+    let line = "POST /transactions content-type=application/json";
+    assert_eq!(service.send("app", line, &body).await.0, 200);
+    let usage = client.share().expect("two names").take_usage(SECOND);
+    let requests = usage.rate / 8192.0;
+    assert!(
+        (26.5..28.0).contains(&requests) && usage.unfinished == 0,
+        "{usage:?}"
+    );
+}
+
+/// Returns the unfinished bytes of the client's share after each of three reads of `body`.
+async fn unfinished_while_reading(body: impl RequestBody) -> [u64; 3] {
+    let (_, client) = service_and_client();
+    let share = client.share().expect("two names");
+    let unfinished = Arc::new(Unfinished::new(share));
+    let mut body = IncomingBody::new(body, false);
+    body.bill_to(&client, Some(Arc::clone(&unfinished)));
+    let mut counts = [0; 3];
+    for count in &mut counts {
+        body.frame().await;
+        *count = share.take_usage(SECOND).unfinished;
+    }
+    counts
+}
+
+#[tokio::test(start_paused = true)]
+async fn body_holds_up_others_only_once_it_has_arrived() {
+    let chunks = ["one", "more"].map(|text| Ok::<_, Infallible>(Frame::data(Bytes::from(text))));
+    let chunked = StreamBody::new(stream::iter(chunks));
+    assert_eq!(unfinished_while_reading(chunked).await, [0, 0, 7]);
+    assert_eq!(
+        unfinished_while_reading(Full::new(Bytes::from("one"))).await,
+        [3, 3, 3]
     );
 }

@@ -132,6 +132,10 @@ pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// to send megabytes over a slow link. openraft does not enforce it for custom append streams.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An append gets one more second for each this many bytes. Otherwise a large entry on a slow link would time out and be
+/// sent again without end. Heartbeats still notice a lost connection within [`APPEND_TIMEOUT`].
+pub const APPEND_BYTES_PER_SECOND_MIN: usize = 1024 * 1024;
+
 /// Timeout of a request for a vote, which the voter syncs to its disk.
 pub const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -165,8 +169,10 @@ const _: () = assert!(
 );
 const _: () = assert!(SNAPSHOT_CHUNK_TIMEOUT.as_secs() < SNAPSHOT_IDLE_TIMEOUT.as_secs());
 
-/// The part of the journal's last segment that the entries of other leaders leave on a full disk, for elections.
-/// Reads need a leader. [`log_space`](trandb_database::log_space) has the parts that commands leave.
+/// On a full disk, a follower keeps this fraction of the journal's last segment free for elections, because even reads
+/// need a leader.
+///
+/// [`log_space`](trandb_database::log_space) has the parts that commands leave.
 pub const FOLLOWER_RESERVE_DIVISOR: u64 = 64;
 
 // Leaders and reads.
@@ -207,6 +213,15 @@ pub const BATCH_BYTES: usize = 256 * 1024;
 
 /// Maximum difference between the deadlines of a batch's requests.
 pub const BATCH_DEADLINE_SPREAD: Duration = Duration::from_millis(10);
+
+// Forwarded commands.
+
+/// Size from which a forwarded command needs room in its window, in bytes. Batches of small commands stay below it.
+pub const FORWARD_WINDOW_FROM_BYTES: usize = 2 * BATCH_BYTES;
+
+/// Maximum size of the large commands that a node has forwarded to one shard and that are unanswered, in bytes. It fits
+/// two of the largest values.
+pub const FORWARD_WINDOW_BYTES: usize = 9 * 1024 * 1024;
 
 // Members.
 
@@ -251,6 +266,10 @@ pub const MEMBERSHIP_CHANGES_MAX: usize = 4;
 /// Maximum number of entries that a replica may lack when it becomes a voter or leader. With more,
 /// the group would have to wait for it if another voter failed at that moment.
 pub const PROMOTION_LAG_MAX: u64 = 64;
+
+/// Maximum size of the entries that a voter may lack when it is asked to lead, in bytes. If they take too long to
+/// arrive, the voter declines, and the group needs an election.
+pub const TRANSFER_LAG_BYTES_MAX: usize = 9 * 1024 * 1024;
 
 const _: () = assert!(REACHABILITY_TIMEOUT.as_millis() < PEER_REQUEST_TIMEOUT.as_millis());
 const _: () = assert!(SUSPECT_AFTER_MISSES <= DEAD_AFTER_MISSES);

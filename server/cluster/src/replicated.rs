@@ -21,6 +21,7 @@ use trandb_database::{
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
     task::sleep_coalesced,
+    usage::UsageExchange,
 };
 use trandb_engine::{
     Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
@@ -314,6 +315,10 @@ impl ClusterAdmin for ReplicatedShards {
                 .map(|(node, has_answered)| (node.0, has_answered))
                 .collect()
         })
+    }
+
+    fn usage_exchange(&self) -> &dyn UsageExchange {
+        &self.node
     }
 
     fn report(&self) -> ClusterOverview {

@@ -13,7 +13,7 @@ use trandb_common::{
 };
 use trandb_engine::{Shard, ShardId};
 
-use crate::{protocol::ProtocolVersion, sync::Instant};
+use crate::{protocol::ProtocolVersion, sync::Instant, usage::UsageExchange};
 
 /// Changes to a cluster and its state, through any of its nodes.
 ///
@@ -76,6 +76,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// connection. A member that is merely slow is left out.
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>>;
 
+    /// Returns this node's access to the usage reports of the cluster.
+    fn usage_exchange(&self) -> &dyn UsageExchange;
+
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterOverview;
 
@@ -96,7 +99,7 @@ pub trait ClusterAdmin: Send + Sync {
 /// The time since a replica was last known to be current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaAge {
-    /// This long ago its leader has reported the last commit, which the replica has applied.
+    /// The time since the leader's latest report of a commit that the replica has applied.
     Known(Duration),
     /// The replica has not caught up with a leader since its start.
     Unknown,

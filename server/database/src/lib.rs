@@ -35,6 +35,7 @@ pub mod snapshots;
 pub mod sync;
 pub mod task;
 pub mod transactions;
+pub mod usage;
 pub mod watch;
 
 pub use self::{

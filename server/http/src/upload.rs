@@ -21,7 +21,7 @@ use trandb_common::{
     ErrorCode, Problem, Value,
     limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use trandb_security::{Admission, Principal};
+use trandb_security::{Admission, Principal, Unfinished};
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
@@ -76,9 +76,30 @@ pub struct IncomingBody<B: RequestBody> {
     /// `None` after its end.
     body: Option<B>,
     is_sending: bool,
-    /// The client that is charged for each chunk.
-    payer: Option<Box<Principal>>,
+    meter: Option<Box<Meter>>,
     admission: Option<Admission>,
+}
+
+/// Counts the bytes of a body for a rate limit or a fair share.
+struct Meter {
+    /// The client that is charged for each chunk; `None` if it has paid for the declared length.
+    payer: Option<Principal>,
+    received: u64,
+    unfinished: Option<Arc<Unfinished>>,
+}
+
+impl Meter {
+    fn record(&mut self, chunk: Option<&Bytes>, is_complete: bool) {
+        if let Some(chunk) = chunk {
+            self.received += chunk.len() as u64;
+            if let Some(payer) = &self.payer {
+                payer.charge(1, chunk.len() as u64);
+            }
+        }
+        if let Some(unfinished) = self.unfinished.take_if(|_| is_complete) {
+            unfinished.mark_received(self.received);
+        }
+    }
 }
 
 /// The error of a body whose request is no longer admitted.
@@ -99,7 +120,7 @@ impl<B: RequestBody> IncomingBody<B> {
         Self {
             body: Some(body),
             is_sending: !expects_continue,
-            payer: None,
+            meter: None,
             admission: None,
         }
     }
@@ -109,11 +130,13 @@ impl<B: RequestBody> IncomingBody<B> {
         self.admission = admission;
     }
 
-    /// Returns the declared length, which the caller charges to `payer`. A body without one is charged as it arrives.
-    pub fn bill_to(&mut self, payer: &Principal) -> u64 {
-        let length = self.content_length();
-        self.payer = length.is_none().then(|| Box::new(payer.clone()));
-        length.unwrap_or(0)
+    /// Charges `payer` for each chunk if the body declares no length, and tells `unfinished` when the body has arrived.
+    pub fn bill_to(&mut self, payer: &Principal, unfinished: Option<Arc<Unfinished>>) {
+        self.meter = Some(Box::new(Meter {
+            payer: self.content_length().is_none().then(|| payer.clone()),
+            received: 0,
+            unfinished,
+        }));
     }
 
     /// Drops the body without reading it. If more of it is on its way, the connection closes.
@@ -140,13 +163,13 @@ impl<B: RequestBody> http_body::Body for IncomingBody<B> {
             return Poll::Ready(None);
         };
         let frame = ready!(Pin::new(body).poll_frame(cx));
-        match &frame {
-            Some(Ok(frame)) => {
-                if let (Some(payer), Some(data)) = (&self.payer, frame.data_ref()) {
-                    payer.charge(1, data.len() as u64);
-                }
-            }
-            Some(Err(_)) | None => self.body = None,
+        let received = frame.as_ref().and_then(|frame| frame.as_ref().ok());
+        if received.is_none() {
+            self.body = None;
+        }
+        let is_complete = self.is_end_stream();
+        if let Some(meter) = &mut self.meter {
+            meter.record(received.and_then(Frame::data_ref), is_complete);
         }
         Poll::Ready(match self.admission.as_ref().and_then(Admission::refusal) {
             Some(problem) => Some(Err(Refused(problem).into())),

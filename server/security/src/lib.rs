@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use http::{header::AUTHORIZATION, request};
 use trandb_common::{ErrorCode, Problem};
+use trandb_database::usage::UsageExchange;
 
 pub use self::{
     audit::{AuditEntry, AuditLog},
@@ -85,9 +86,9 @@ impl AccessControl {
     }
 
     /// Keeps the shares of the tokens fair, until the future is dropped. Returns at once on a server without tokens.
-    pub async fn balance_shares(self) {
+    pub async fn balance_shares(self, cluster: Option<&dyn UsageExchange>) {
         if let Some(tokens) = self.tokens {
-            fair_shares::balance(|| Arc::clone(&tokens.get().shares)).await;
+            fair_shares::balance(|| Arc::clone(&tokens.get().shares), cluster).await;
         }
     }
 

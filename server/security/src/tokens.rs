@@ -1,6 +1,7 @@
 //! The valid tokens, and the checks of their rights.
 
 use std::{
+    cell::RefCell,
     collections::BTreeMap,
     path::PathBuf,
     sync::Arc,
@@ -34,22 +35,27 @@ const DEBT_MAX: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub struct Tokens {
     by_hash: HashMap<TokenHash, Arc<Token>>,
-    /// One for each name; empty if all tokens have the same name.
+    /// One share for each token name; empty if all tokens have the same name.
     pub(super) shares: Shares,
 }
 
 impl Tokens {
     /// Loads the file, and follows its changes.
     pub fn start(path: PathBuf) -> anyhow::Result<Arc<Reloaded<Self>>> {
-        Reloaded::start("tokens", vec![path], |files, _| Self::parse(files))
+        let shares = RefCell::new(Shares::default());
+        Reloaded::start("tokens", vec![path], move |files, _| {
+            let tokens = Self::of(Self::parse(files)?, &shares.borrow());
+            shares.replace(Arc::clone(&tokens.shares));
+            Ok(tokens)
+        })
     }
 
     /// Takes tokens that never change, and come from no file.
     pub fn fixed(entries: Vec<TokenEntry>) -> Arc<Reloaded<Self>> {
-        Arc::new(Reloaded::fixed(Self::of(entries)))
+        Arc::new(Reloaded::fixed(Self::of(entries, &[])))
     }
 
-    fn parse(files: &[TextFile]) -> anyhow::Result<Self> {
+    fn parse(files: &[TextFile]) -> anyhow::Result<Vec<TokenEntry>> {
         let TextFile { path, text } = &files[0];
         let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
         if entries.is_empty() {
@@ -58,12 +64,18 @@ impl Tokens {
         for warning in entries.iter().flat_map(TokenEntry::warnings) {
             tracing::warn!("--tokens: {warning}");
         }
-        Ok(Self::of(entries))
+        Ok(entries)
     }
 
-    fn of(entries: Vec<TokenEntry>) -> Self {
+    /// A name keeps its `earlier` share, and with it the count of its delayed requests.
+    fn of(entries: Vec<TokenEntry>, earlier: &[Arc<Share>]) -> Self {
         let share = |entry: &TokenEntry| (entry.name.clone(), Arc::new(Share::new(&entry.name)));
         let mut shares: BTreeMap<_, _> = entries.iter().map(share).collect();
+        for share in earlier {
+            if let Some(new) = shares.get_mut(share.name()) {
+                *new = Arc::clone(share);
+            }
+        }
         if shares.len() == 1 {
             shares.clear();
         }
@@ -103,7 +115,8 @@ impl Tokens {
 pub struct Token {
     entry: TokenEntry,
     pub(super) rate: Option<RateLimit>,
-    /// The same rate for its watches. They take all that a rate allows, and would starve the requests of a shared one.
+    /// A separate limit with the same rate, for the token's watches. Watches use all the rate that they can get, so a
+    /// shared limit would starve the token's requests.
     stream_rate: Option<RateLimit>,
     pub(super) share: Option<Arc<Share>>,
 }

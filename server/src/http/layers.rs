@@ -5,23 +5,22 @@
 use std::{future::ready, sync::Arc};
 
 use http::{Response, StatusCode, request};
-use http_body::Body as _;
 use prometheus_client::registry::Registry;
 use tokio::time::sleep;
-use trandb_common::limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX};
+use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_database::Shards;
 use trandb_http::{
     Arrival, HandlerFuture, RequestBody, ResponseBody, rejected, rejection::Rejection,
     upload::IncomingBody,
 };
-use trandb_security::{AccessControl, Audience, Principal, Share, challenge::Challenge};
+use trandb_security::{AccessControl, Audience, Principal, challenge::Challenge};
 use trandb_telemetry::{
     metrics::RequestLabels,
     traces::{Observation, Telemetry},
 };
-use trandb_trace::{Instrument as _, Recorder, Stage};
+use trandb_trace::Recorder;
 
-use super::{App, event_source::RefusalAsEvent, routes, watch_tickets};
+use super::{App, bill::Bill, event_source::RefusalAsEvent, routes, watch_tickets};
 use crate::testing::Testing;
 
 /// The settings of the layers.
@@ -80,7 +79,7 @@ impl<S: Shards> App<S> {
             (None, None)
         };
         let principal = access.authenticate(&head);
-        // No token would lift these refusals.
+        // These refusals do not depend on the token, so they get no authentication challenge.
         let refusal = arrival.refusal.or(foreign_page);
         let challenge = (access.tokens.is_some() && refusal.is_none()).then(|| {
             if invalid_ticket.is_some() {
@@ -160,44 +159,20 @@ impl<S: Shards> App<S> {
         body.admit(self.inner.layers.access.admission(&principal));
         let bill = principal
             .is_metered()
-            .then(|| (principal.clone(), body.bill_to(&principal)));
+            .then(|| Bill::open(&principal, &mut body, labels.route));
         let mut handler = if self.may_inject_fault(&head.headers, audience) {
             self.handle_with_fault(head, body, principal)
         } else {
             self.dispatch(head, body, principal)
         };
-        if let Some((payer, bytes)) = bill {
-            if let Some(share) = payer
-                .share()
-                .filter(|_| routes::waits_for_turn(labels.route))
-            {
-                // A longer body is refused unread.
-                let work = bytes.min(TRANSACTION_BODY_BYTES_MAX as u64);
-                handler = in_turn(handler, Arc::clone(share), work);
-            }
-            payer.charge_rate(1, bytes);
-            handler = after(handler, move |response| {
-                payer.charge_rate(0, response.body().size_hint().lower());
-            });
+        if let Some(bill) = bill {
+            handler = bill.wrap(handler);
         }
         match observation {
             Some(observation) => Box::pin(observe(handler, observation)),
             None => handler,
         }
     }
-}
-
-/// Lets a request wait for its turn in `share`, and charges its response. `work` is the size of the request's body.
-fn in_turn(handler: HandlerFuture, share: Arc<Share>, work: u64) -> HandlerFuture {
-    Box::pin(async move {
-        if let Some(turn) = share.take_turn(work) {
-            Box::pin(turn.wait().in_span(Stage::Queue)).await;
-        }
-        let _unfinished = share.begin(work);
-        let response = handler.await?;
-        share.charge(0, response.body().size_hint().lower());
-        Ok(response)
-    })
 }
 
 async fn observe(

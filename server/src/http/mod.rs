@@ -9,6 +9,7 @@
 mod activity;
 mod admin;
 mod backup;
+mod bill;
 mod diagnostics;
 mod event_source;
 mod faults;

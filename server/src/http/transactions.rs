@@ -74,12 +74,15 @@ pub(super) async fn commit<S: Shards>(
     if let Some(problem) = refusal(&principal, &body) {
         return Err(problem.into());
     }
-    // No refusal: a client also acknowledges its refused transactions.
+    // Ignore forbidden keys instead of refusing the request: a client also acknowledges its refused transactions.
     acknowledged
         .by_key
         .retain(|(_, key)| principal.has_right(Right::Check, key));
     inner.database.acknowledge(acknowledged.by_key);
     inner.database.hand_back(acknowledged.receipts);
+    let _unfinished = principal
+        .share()
+        .map(|share| share.begin_operations(body.keys().count()));
     let has_id = transaction.id.is_some();
     let receipt = transaction
         .id

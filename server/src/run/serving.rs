@@ -8,7 +8,7 @@ use tokio::{net::TcpListener, task::JoinSet};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
-use trandb_database::{Database, Shards, regular_backups::BackupTask};
+use trandb_database::{Database, Shards, cluster_admin::ClusterAdmin, regular_backups::BackupTask};
 use trandb_http::connection;
 use trandb_server::{
     App,
@@ -54,7 +54,13 @@ pub(super) async fn serve_database<S: Shards>(
     app.describe_process(config.process_info());
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
-    tasks.spawn(layers.access.clone().balance_shares());
+    let (access, balanced) = (layers.access.clone(), app.clone());
+    tasks.spawn(async move {
+        let cluster = balanced.database().shards().cluster_admin();
+        access
+            .balance_shares(cluster.map(ClusterAdmin::usage_exchange))
+            .await;
+    });
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = match listener {

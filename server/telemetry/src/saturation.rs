@@ -3,23 +3,13 @@
 use std::{fs::read_to_string, time::Duration};
 
 use tokio::{runtime::RuntimeMetrics, time::Instant};
+use trandb_database::usage::CpuLoad;
 
 /// The share of their time from which threads or cores count as saturated.
 const SATURATED: f64 = 0.85;
 
 /// The share of their time below which the workers count as idle, however busy other processes keep the machine.
 const IDLE: f64 = 0.25;
-
-/// How busy the server was during some time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CpuLoad {
-    /// Its workers had little to do.
-    Idle,
-    /// It had work, and CPU time to spare.
-    Busy,
-    /// Its workers had no time to spare, or the cores that they share with other processes had none.
-    Saturated,
-}
 
 /// The CPU time that has been used up to some moment.
 #[derive(Debug, Clone, Copy)]

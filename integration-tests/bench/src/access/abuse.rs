@@ -98,6 +98,12 @@ impl Abuse {
                 small(RIVAL_TOKEN),
             ),
             (
+                "64 imports, token without a rate",
+                FAIR_SHARE,
+                64,
+                Flood(import_request()),
+            ),
+            (
                 "32 largest bodies, refused token",
                 lower_goal,
                 32,
@@ -150,6 +156,19 @@ impl Abuse {
             .context("the abusers cannot connect")??;
         Ok(runtime)
     }
+}
+
+/// A transaction of 100 small puts.
+fn import_request() -> Bytes {
+    let put = |number| format!(r#"{{"op":"put","key":"abuse-{number}","text":"x"}}"#);
+    let puts: Vec<_> = (0..100).map(put).collect();
+    let body = format!(r#"{{"writes":[{}]}}"#, puts.join(","));
+    format!(
+        "POST /transactions HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer {RIVAL_TOKEN}\r\n\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )
+    .into()
 }
 
 #[derive(Clone)]

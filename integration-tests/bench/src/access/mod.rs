@@ -56,6 +56,8 @@ enum Setup {
     OneServer,
     /// Without TLS. Both the abusers and the measured clients connect to all nodes.
     ThreeNodes,
+    /// Without TLS. The abusers connect to one node, and the measured clients to the other two.
+    SeparateNodes,
 }
 
 struct Bench<'a> {
@@ -81,9 +83,9 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
             .measure_under(&abuse, Setup::OneServer)
             .context(abuse.name)?;
         if abuse.goal == FAIR_SHARE {
-            bench
-                .measure_under(&abuse, Setup::ThreeNodes)
-                .context(abuse.name)?;
+            for setup in [Setup::ThreeNodes, Setup::SeparateNodes] {
+                bench.measure_under(&abuse, setup).context(abuse.name)?;
+            }
         }
     }
     Ok(bench.report)
@@ -182,6 +184,7 @@ impl Bench<'_> {
         let name = match setup {
             Setup::OneServer => format!("abuse: {}", abuse.name),
             Setup::ThreeNodes => format!("abuse of three nodes: {}", abuse.name),
+            Setup::SeparateNodes => format!("abuse of another node: {}", abuse.name),
         };
         if settings.skips(&name) {
             return Ok(());
@@ -189,14 +192,18 @@ impl Bench<'_> {
         let limit = format!("{MEMORY_LIMIT_MIB}MiB");
         let flags = ["--tokens", &credentials.tokens, "--memory-limit", &limit];
         let codec = credentials::codec_with_token(settings.value_size);
-        let subject = match setup {
+        let mut subject = match setup {
             Setup::OneServer => self.start(
                 &[credentials.tls_flags(), flags].concat(),
                 credentials.encrypt(codec),
             )?,
-            Setup::ThreeNodes => {
+            Setup::ThreeNodes | Setup::SeparateNodes => {
                 self.fill(Nodes::start(self.launcher, &flags)?.into_server()?, codec)?
             }
+        };
+        let abused = match setup {
+            Setup::SeparateNodes => vec![subject.server.take_first_address()],
+            Setup::OneServer | Setup::ThreeNodes => subject.server.addresses().to_vec(),
         };
         let side = subject.side(settings.load(
             Mix {
@@ -208,7 +215,7 @@ impl Bench<'_> {
         let (mut with, mut without) = (Vec::new(), Vec::new());
         for _ in 0..settings.pairs.div_ceil(2) {
             without.push(measure_window(&side)?);
-            let abusers = abuse.start(subject.server.addresses(), subject.codec.tls().as_ref())?;
+            let abusers = abuse.start(&abused, subject.codec.tls().as_ref())?;
             sleep(SETTLE_TIME);
             if abuse.goal == FAIR_SHARE {
                 let warm_up = Load {

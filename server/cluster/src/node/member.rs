@@ -16,7 +16,7 @@ use super::{
     health::{
         clock_sync::ClockSync, failure_detector::FailureDetector, lag_detector::LagDetector,
         local_health::LocalHealth, memory::PeerMemory, peer_health::PeerHealth, prober::Prober,
-        status::StatusReporter,
+        status::StatusReporter, usage_board::UsageBoard,
     },
     lifecycle::Lifecycle,
     membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
@@ -36,6 +36,7 @@ use super::{
     },
     requests::{
         admission::AdmissionControl,
+        forward_window::ForwardWindows,
         gate_queue::GateQueue,
         gatekeeper,
         leader_client::LeaderClient,
@@ -63,6 +64,7 @@ pub(super) struct Member {
     pub(super) admin: Admin,
     pub(super) status: Arc<StatusReporter>,
     pub(super) creations: CreationSender,
+    pub(super) usage: UsageBoard,
 }
 
 /// Starts a node that has joined its cluster.
@@ -230,6 +232,7 @@ impl MemberBuilder {
             local_shards: Arc::clone(&local_shards),
             peers: Arc::clone(&self.peers),
             lifecycle: Arc::clone(&self.lifecycle),
+            windows: ForwardWindows::default(),
         });
         let admin = Admin {
             groups: Arc::clone(&groups),
@@ -250,6 +253,7 @@ impl MemberBuilder {
             admin,
             status,
             creations,
+            usage: UsageBoard::default(),
         }
     }
 

@@ -46,7 +46,12 @@ use std::{
 
 use tokio::time::{Instant, timeout_at};
 use trandb_common::Partitioning;
-use trandb_database::{clock::Clock, protocol::ProtocolVersion, task};
+use trandb_database::{
+    clock::Clock,
+    protocol::ProtocolVersion,
+    task,
+    usage::{UsageExchange, UsageReport},
+};
 use trandb_engine::ShardId;
 use trandb_storage::JournalStats;
 
@@ -548,5 +553,20 @@ impl Node {
     /// The revision of that map.
     pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
         Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
+    }
+}
+
+impl UsageExchange for Node {
+    fn publish_usage(&self, report: UsageReport) {
+        if let Some(member) = self.member.get() {
+            member.usage.publish(report);
+        }
+    }
+
+    fn poll_peer_usage(&self) -> Vec<UsageReport> {
+        self.member.get().map_or_else(Vec::new, |member| {
+            member.usage.refresh(&member.groups, &self.peers);
+            member.usage.of_peers()
+        })
     }
 }

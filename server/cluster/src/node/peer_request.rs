@@ -60,6 +60,8 @@ pub(crate) enum PeerRequest {
     ConfirmingRead(ForwardedRequest, LeadershipClaim),
     /// Asks for the [room](super::replicas::incoming_shards) for a shard of this many bytes. The response is whether it is reserved.
     ReserveMemory(ShardId, u64),
+    /// Fetches the receiver's `UsageReport`.
+    Usage,
 }
 
 /// A request for a shard that the receiver leads.

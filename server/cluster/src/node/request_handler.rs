@@ -130,6 +130,7 @@ async fn handle_peer_request(
                 .health
                 .reserve_memory(groups, shard, bytes),
         ),
+        PeerRequest::Usage => encode(&member.usage.own()),
         PeerRequest::BeginMembersEpoch(epoch) => {
             encode(&Box::pin(begin_members_epoch(groups, epoch)).await)
         }

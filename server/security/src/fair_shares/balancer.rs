@@ -4,12 +4,12 @@
 //! saturated, its pace falls towards the highest of their rates. Otherwise its pace rises, until it delays nothing. That
 //! approaches max-min fairness without knowing the server's capacity.
 //!
-//! Large values saturate the log of a shard before the CPU of the node that receives them. So a busy server also counts as
-//! saturated while other shares wait beside the large bodies of its busiest share.
+//! Large values and large transactions saturate the log of a shard before they saturate any CPU. So a busy server also
+//! counts as saturated while other shares wait beside much unfinished work of its busiest share.
+//!
+//! In a cluster, all rates and paces are totals of all nodes. Only [`Balancer::paces`] returns the part of this node.
 
-use std::time::Duration;
-
-use trandb_telemetry::saturation::CpuLoad;
+use trandb_database::usage::{CpuLoad, Usage};
 
 /// Rates that differ by less than this factor count as even.
 const UNEVEN: f64 = 1.25;
@@ -43,23 +43,43 @@ const MEMORY_INTERVALS: u32 = 20;
 /// The intervals after which a new share can cause another one to be slowed. A flood that is just beginning looks small.
 const SETTLING_INTERVALS: f64 = 3.0;
 
-/// The bytes of unfinished bodies from which they hold up other requests.
+/// The amount of unfinished work that holds up other requests.
 const BLOCKING_BYTES: u64 = 1 << 20;
 
-/// The use of a share in one interval.
+/// The use of a share in one interval, at all nodes together.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) work: f64,
-    /// The bytes of the bodies that have no response at the end of the interval.
-    pub(super) unfinished: u64,
-    /// Whether more requests wait than a short burst would explain.
-    pub(super) has_backlog: bool,
+pub(super) struct TotalUsage {
+    sum: Usage,
+    /// The part of the rate that other nodes have served, and the number of those nodes.
+    peer_rate: f64,
+    peers: f64,
+}
+
+impl TotalUsage {
+    pub(super) fn new(own: Usage, of_peers: impl IntoIterator<Item = Usage>) -> Self {
+        let mut total = Self {
+            sum: own,
+            peer_rate: 0.0,
+            peers: 0.0,
+        };
+        for usage in of_peers {
+            total.sum.rate += usage.rate;
+            total.sum.unfinished += usage.unfinished;
+            total.sum.has_backlog |= usage.has_backlog;
+            total.peer_rate += usage.rate;
+            total.peers += 1.0;
+        }
+        total
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Account {
     /// Work per second, smoothed.
     rate: f64,
+    /// As in [`TotalUsage`]. The rate is smoothed.
+    peer_rate: f64,
+    peers: f64,
     /// The intervals since it became active.
     intervals: f64,
     unfinished: u64,
@@ -85,16 +105,25 @@ impl Account {
         self.active_for > 0 && self.slowing.is_none()
     }
 
-    fn record(&mut self, usage: Usage, interval: Duration) {
+    /// This node gets an equal part of the pace, or more if the other nodes leave more.
+    fn local_pace(&self) -> Option<f64> {
+        let pace = self.slowing?.pace;
+        Some((pace / (self.peers + 1.0)).max(pace - self.peer_rate))
+    }
+
+    fn record(&mut self, total: TotalUsage) {
+        let usage = total.sum;
         self.intervals = if self.active_for == 0 {
             1.0
         } else {
             self.intervals + 1.0
         };
         let weight = SMOOTHING.max(self.intervals.recip());
-        self.rate += weight * (usage.work / interval.as_secs_f64() - self.rate);
+        self.rate += weight * (usage.rate - self.rate);
+        self.peer_rate += weight * (total.peer_rate - self.peer_rate);
+        self.peers = total.peers;
         self.unfinished = usage.unfinished;
-        self.active_for = if usage.work > 0.0 {
+        self.active_for = if usage.rate > 0.0 {
             MEMORY_INTERVALS
         } else {
             self.active_for.saturating_sub(1)
@@ -130,22 +159,15 @@ impl Balancer {
         self.accounts.iter().all(|account| account.active_for == 0)
     }
 
-    /// The pace of each share that is slowed.
+    /// This node's pace for each share that is slowed.
     pub(super) fn paces(&self) -> impl Iterator<Item = Option<f64>> {
-        self.accounts
-            .iter()
-            .map(|account| Some(account.slowing?.pace))
+        self.accounts.iter().map(Account::local_pace)
     }
 
-    /// Takes the usage of each share in the last `interval`.
-    pub(super) fn decide(
-        &mut self,
-        usages: impl Iterator<Item = Usage>,
-        interval: Duration,
-        load: CpuLoad,
-    ) {
+    /// Takes the usage of each share in the last interval, and the load of the busiest node.
+    pub(super) fn decide(&mut self, usages: impl Iterator<Item = TotalUsage>, load: CpuLoad) {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
-            account.record(usage, interval);
+            account.record(usage);
         }
         self.release_needless();
         let blocker = self.find_blocker().filter(|_| load != CpuLoad::Idle);
@@ -179,7 +201,7 @@ impl Balancer {
         }
     }
 
-    /// The busiest share, if it has large bodies unfinished while another share waits.
+    /// The busiest share, if it has much unfinished work while another share waits.
     fn find_blocker(&self) -> Option<usize> {
         let accounts = self.accounts.iter().enumerate();
         let (index, busiest) =
@@ -264,6 +286,10 @@ mod tests {
     const LIGHT: Client = (4.0, 10.0);
     const ABSENT: Client = (1.0, 0.0);
 
+    fn alone(usage: Usage) -> TotalUsage {
+        TotalUsage::new(usage, [])
+    }
+
     /// Runs a server with a capacity of 1,000 that is fair to connections. Returns the mean rates after a warm-up.
     fn run<const N: usize>(
         balancer: &mut Balancer,
@@ -284,14 +310,13 @@ mod tests {
                 .take_while(|rates| rates.iter().sum::<f64>() <= 1_000.0)
                 .last()
                 .unwrap();
-            let usages = rates.iter().zip(&paces).map(|(&work, &pace)| Usage {
-                work,
+            let usages = rates.iter().zip(&paces).map(|(&rate, &pace)| Usage {
+                rate,
                 unfinished: 0,
-                has_backlog: work >= pace,
+                has_backlog: rate >= pace,
             });
             balancer.decide(
-                usages,
-                Duration::from_secs(1),
+                usages.map(alone),
                 if rates.iter().sum::<f64>() > saturated_at {
                     CpuLoad::Saturated
                 } else {
@@ -368,14 +393,17 @@ mod tests {
         let pace = |unfinished: [u64; 2], load| {
             let mut balancer = Balancer::new(2);
             for _ in 0..15 {
-                let usage = |(work, unfinished)| Usage {
-                    work,
+                let usage = |(rate, unfinished)| Usage {
+                    rate,
                     unfinished,
                     has_backlog: false,
                 };
                 balancer.decide(
-                    [1_000.0, 1.0].into_iter().zip(unfinished).map(usage),
-                    Duration::from_secs(1),
+                    [1_000.0, 1.0]
+                        .into_iter()
+                        .zip(unfinished)
+                        .map(usage)
+                        .map(alone),
                     load,
                 );
             }

@@ -3,16 +3,22 @@
 //! Without this the server is fair to connections, so a token with many connections starves the others. Each name of a
 //! token has a [`Share`], which counts its work and delays its requests. Ten times a second the [`Balancer`] decides from
 //! the counts which shares are slowed, and to which pace. A server with a single name has no shares.
+//!
+//! In a cluster, tokens compete for the same leaders through different nodes. So the nodes exchange their counts, and
+//! each node decides from the totals.
 
 mod balancer;
 mod share;
+#[cfg(test)]
+mod tests;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, time::sleep};
+use trandb_database::usage::{CpuLoad, Usage, UsageExchange, UsageReport};
 use trandb_telemetry::saturation::CpuSample;
 
-use self::balancer::Balancer;
+use self::balancer::{Balancer, TotalUsage};
 pub use self::share::{Share, Turn, Unfinished};
 
 /// The time between two decisions.
@@ -25,32 +31,86 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) type Shares = Arc<[Arc<Share>]>;
 
 /// Balances the shares that `current` returns, until the future is dropped. A reload of the tokens starts anew.
-pub(crate) async fn balance(current: impl Fn() -> Shares) {
+pub(crate) async fn balance(current: impl Fn() -> Shares, cluster: Option<&dyn UsageExchange>) {
     let runtime = Handle::current().metrics();
     loop {
-        sleep(IDLE_INTERVAL).await;
-        let shares = current();
-        if shares
-            .iter()
-            .map(|share| share.take_usage().work)
-            .sum::<f64>()
-            < 1.0
-        {
-            continue;
+        let mut controller = Controller::new(current(), cluster);
+        let mut earlier = CpuSample::take(&runtime);
+        while Arc::ptr_eq(&controller.shares, &current()) {
+            sleep(controller.interval()).await;
+            if !controller.shares.is_empty() {
+                let sample = CpuSample::take(&runtime);
+                controller.step(sample.since(&earlier), sample.load_since(&earlier));
+                earlier = sample;
+            }
         }
-        let (mut balancer, mut earlier) = (Balancer::new(shares.len()), CpuSample::take(&runtime));
-        loop {
-            sleep(INTERVAL).await;
-            let sample = CpuSample::take(&runtime);
-            let usages = shares.iter().map(|share| share.take_usage());
-            balancer.decide(usages, sample.since(&earlier), sample.load_since(&earlier));
-            earlier = sample;
-            for (share, pace) in shares.iter().zip(balancer.paces()) {
-                share.set_pace(pace);
-            }
-            if balancer.is_idle() || !Arc::ptr_eq(&shares, &current()) {
-                break;
-            }
+    }
+}
+
+/// Connects the balancer of one node to its shares, and to the other nodes.
+struct Controller<'a> {
+    shares: Shares,
+    balancer: Balancer,
+    cluster: Option<&'a dyn UsageExchange>,
+}
+
+impl<'a> Controller<'a> {
+    fn new(shares: Shares, cluster: Option<&'a dyn UsageExchange>) -> Self {
+        Self {
+            balancer: Balancer::new(shares.len()),
+            shares,
+            cluster,
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        if self.balancer.is_idle() {
+            IDLE_INTERVAL
+        } else {
+            INTERVAL
+        }
+    }
+
+    /// Sets the paces after an `interval` in which this node had `load`.
+    fn step(&mut self, interval: Duration, load: CpuLoad) {
+        let shares = || self.shares.iter();
+        let own: Vec<_> = shares().map(|share| share.take_usage(interval)).collect();
+        let peers = self.exchange(&own, load);
+        let totals = shares().zip(own).map(|(share, own)| {
+            let of_peers = peers.iter().filter_map(|it| it.tokens.get(share.name()));
+            TotalUsage::new(own, of_peers.copied())
+        });
+        let highest_load = peers.iter().map(|peer| peer.load).fold(load, Ord::max);
+        self.balancer.decide(totals, highest_load);
+        for (share, pace) in shares().zip(self.balancer.paces()) {
+            share.set_pace(pace);
+        }
+    }
+
+    /// Publishes this node's report, and returns the reports of the other nodes. An idle cluster sends no messages.
+    fn exchange(&self, own: &[Usage], load: CpuLoad) -> Vec<UsageReport> {
+        let Some(cluster) = self.cluster else {
+            return Vec::new();
+        };
+        let tokens = (self.shares.iter().zip(own))
+            .filter(|(_, usage)| **usage != Usage::default())
+            .map(|(share, usage)| (share.name().to_owned(), *usage))
+            .collect();
+        cluster.publish_usage(UsageReport { load, tokens });
+        if self.balancer.is_idle() {
+            return Vec::new();
+        }
+        cluster.poll_peer_usage()
+    }
+}
+
+impl Drop for Controller<'_> {
+    fn drop(&mut self) {
+        for share in &*self.shares {
+            share.set_pace(None);
+        }
+        if let Some(cluster) = self.cluster {
+            cluster.publish_usage(UsageReport::default());
         }
     }
 }

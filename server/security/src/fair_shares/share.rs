@@ -9,14 +9,24 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep_until};
-
-use super::balancer::Usage;
+use trandb_database::usage::Usage;
 
 /// Work is counted in bytes of bodies. A request takes about as long as this many.
 const REQUEST_WORK: u64 = 8 * 1024;
 
-/// The longest delay of a request. It is shorter than the time for which the clients try a call.
-const DELAY_MAX: Duration = Duration::from_secs(8);
+/// The work of each operation of a transaction in its shard.
+const OPERATION_WORK: u64 = REQUEST_WORK / 4;
+
+/// The time in a handler that counts as one byte.
+const NANOS_PER_WORK: u128 = 2;
+
+/// The longest delay of a small request. It is shorter than the time for which the clients wait for one attempt.
+const SMALL_DELAY_MAX: Duration = Duration::from_secs(3);
+
+/// The longest delay of a request with a large body. With the shorter limit, a few dozen connections would get enough
+/// large values through to saturate a cluster.
+const DELAY_MAX: Duration = Duration::from_secs(30);
+const LARGE_BODY_BYTES: u64 = 256 * 1024;
 
 /// The shortest delay that is worth a timer.
 const DELAY_MIN: Duration = Duration::from_millis(2);
@@ -72,12 +82,13 @@ impl Schedule {
 pub struct Turn {
     share: Arc<Share>,
     place: f64,
+    delay_max: Duration,
 }
 
 impl Turn {
     /// Waits until the request may begin.
     pub async fn wait(self) {
-        let deadline = Instant::now() + DELAY_MAX;
+        let deadline = Instant::now() + self.delay_max;
         let delay = || self.share.schedule().delay_of(self.place);
         while let Some(delay) = delay().filter(|_| Instant::now() < deadline) {
             sleep_until(deadline.min(Instant::now() + delay.min(RECHECK_AFTER))).await;
@@ -89,12 +100,31 @@ impl Turn {
 #[derive(Debug)]
 pub struct Unfinished {
     share: Arc<Share>,
-    bytes: u64,
+    bytes: AtomicU64,
+}
+
+impl Unfinished {
+    /// Counts nothing until the body is [received](Self::mark_received). A slow upload holds up no other request.
+    pub fn new(share: &Arc<Share>) -> Self {
+        Self {
+            share: Arc::clone(share),
+            bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// Notes that the whole body has arrived, and has `bytes`.
+    pub fn mark_received(&self, bytes: u64) {
+        let bytes = bytes.max(1);
+        self.bytes.fetch_add(bytes, Relaxed);
+        self.share.unfinished.fetch_add(bytes, Relaxed);
+    }
 }
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        self.share.unfinished.fetch_sub(self.bytes, Relaxed);
+        self.share
+            .unfinished
+            .fetch_sub(*self.bytes.get_mut(), Relaxed);
     }
 }
 
@@ -130,13 +160,17 @@ impl Share {
         self.is_slowed.load(Relaxed)
     }
 
-    /// Counts a request with a body of `bytes`. Returns its turn, unless it may begin now.
-    pub fn take_turn(self: &Arc<Self>, bytes: u64) -> Option<Turn> {
-        let place = self.add_work(REQUEST_WORK + bytes)?;
+    /// Counts a request with a body of `bytes`, or of unknown length. Returns its turn, unless it may begin now.
+    pub fn take_turn(self: &Arc<Self>, bytes: Option<u64>) -> Option<Turn> {
+        let place = self.add_work(REQUEST_WORK + bytes.unwrap_or(0))?;
         self.delayed_requests.fetch_add(1, Relaxed);
         Some(Turn {
             share: Arc::clone(self),
             place,
+            delay_max: match bytes {
+                Some(..LARGE_BODY_BYTES) => SMALL_DELAY_MAX,
+                _ => DELAY_MAX,
+            },
         })
     }
 
@@ -145,14 +179,24 @@ impl Share {
         self.add_work(requests * REQUEST_WORK + bytes);
     }
 
+    /// Counts the operations of a transaction. Like the bytes of a body, they hold up other requests until they finish.
+    pub fn begin_operations(self: &Arc<Self>, operations: usize) -> Unfinished {
+        let work = operations as u64 * OPERATION_WORK;
+        self.add_work(work);
+        self.begin(work)
+    }
+
+    /// Counts the time for which a handler has run. This covers requests that are small but expensive.
+    pub fn charge_time(&self, time: Duration) {
+        let work = u32::try_from(time.as_nanos() / NANOS_PER_WORK).unwrap_or(u32::MAX);
+        self.add_work(work.into());
+    }
+
     /// Notes that the server has begun a request with a body of `bytes`.
     pub fn begin(self: &Arc<Self>, bytes: u64) -> Unfinished {
-        let bytes = bytes.max(1);
-        self.unfinished.fetch_add(bytes, Relaxed);
-        Unfinished {
-            share: Arc::clone(self),
-            bytes,
-        }
+        let unfinished = Unfinished::new(self);
+        unfinished.mark_received(bytes);
+        unfinished
     }
 
     /// Returns the place of the work in the queue, if it is not at the front.
@@ -167,10 +211,11 @@ impl Share {
         schedule.delay_of(place).map(|_| place)
     }
 
-    pub(super) fn take_usage(&self) -> Usage {
+    /// Returns the usage in the `interval` since the previous call.
+    pub fn take_usage(&self, interval: Duration) -> Usage {
         let schedule = self.schedule();
         Usage {
-            work: self.work.swap(0, Relaxed) as f64,
+            rate: self.work.swap(0, Relaxed) as f64 / interval.as_secs_f64(),
             unfinished: self.unfinished.load(Relaxed),
             has_backlog: schedule.delay_of(schedule.back) >= Some(BACKLOG_MIN),
         }
@@ -202,6 +247,7 @@ impl Share {
 mod tests {
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
     const EIGHT_A_SECOND: Option<f64> = Some(8.0 * 8192.0);
 
     /// The time at which each turn comes, in milliseconds.
@@ -219,15 +265,33 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slowed_requests_take_turns_by_their_size() {
         let share = Arc::new(Share::new("app"));
-        let turn = |bytes| share.take_turn(bytes);
+        let turn = |bytes| share.take_turn(Some(bytes));
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);
-        assert!(!share.take_usage().has_backlog);
+        assert!(!share.take_usage(SECOND).has_backlog);
         assert_eq!(waits([0, 8192, 0].map(turn)).await, [0, 125, 375]);
         share.charge(1, 8192);
-        assert!(share.take_usage().has_backlog);
-        assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 8_000]);
+        assert!(share.take_usage(SECOND).has_backlog);
+        assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 3_375]);
         assert_eq!(share.delayed_requests(), 4);
+        for large in [Some(256 * 1024), None] {
+            share.charge(0, 1 << 30);
+            assert_eq!(waits([share.take_turn(large)]).await, [30_000]);
+        }
+    }
+
+    #[tokio::test]
+    async fn work_includes_operations_and_time() {
+        let share = Arc::new(Share::new("app"));
+        share.charge(2, 100);
+        let _operations = share.begin_operations(4);
+        share.charge_time(Duration::from_micros(1));
+        let expected = Usage {
+            rate: 2.0 * (3.0 * 8192.0 + 600.0),
+            unfinished: 8192,
+            has_backlog: false,
+        };
+        assert_eq!(share.take_usage(SECOND / 2), expected);
     }
 
     #[tokio::test(start_paused = true)]
@@ -236,8 +300,8 @@ mod tests {
         drop(share.begin(1 << 20));
         let _upload = share.begin(8 * 8192);
         share.set_pace(EIGHT_A_SECOND);
-        assert_eq!(waits([share.take_turn(1 << 30)]).await, [1_000]);
-        let waiting = tokio::spawn(waits([share.take_turn(0)]));
+        assert_eq!(waits([share.take_turn(Some(1 << 30))]).await, [1_000]);
+        let waiting = tokio::spawn(waits([share.take_turn(Some(0))]));
         tokio::time::sleep(Duration::from_millis(10)).await;
         share.set_pace(None);
         assert_eq!(waiting.await.unwrap(), [250]);

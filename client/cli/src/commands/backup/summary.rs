@@ -32,10 +32,10 @@ pub(super) struct Summary {
     totals: Totals,
 }
 
-/// What the keys of a backup say about its database.
+/// The facts about a database that are derived from the keys of its backup.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Contents {
-    /// Whether it had keys, apart from those of the tools.
+    /// Whether the database had any keys besides the bookkeeping keys of restores and mirrors.
     has_data: bool,
     /// Whether a restore or a mirror had written only a part of the keys.
     lacks_keys: bool,
@@ -77,7 +77,7 @@ impl Summary {
         }
     }
 
-    /// Whether the backup has keys, and holds a moment of its database.
+    /// Whether the backup has keys, and was not taken during an unfinished restore or mirror copy.
     pub(super) fn is_worth_keeping(&self) -> bool {
         self.contents.has_data && !self.contents.lacks_keys
     }
@@ -86,7 +86,7 @@ impl Summary {
         // The time of a file is known only now. A restore from an archive has warned at its beginning.
         let of_time = future_warning(self.time).filter(|_| self.warnings.is_empty());
         let of_keys = self.contents.lacks_keys.then(|| {
-            "the backup lacks keys: its database was being restored, or was a mirror that held no moment".to_owned()
+            "the backup lacks keys: its database was being restored, or was a mirror with an incomplete copy".to_owned()
         });
         for warning in of_time.into_iter().chain(of_keys) {
             if !json {

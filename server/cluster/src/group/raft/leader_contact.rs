@@ -17,7 +17,7 @@ pub(super) struct CommitReport {
     pub(super) entries: u64,
 }
 
-/// What a replica has last heard from a leader. A leader hears from its majority instead.
+/// A replica's last contact with a leader. For a leader, it is the last contact with a majority.
 #[derive(Default)]
 pub(super) struct LeaderContact(Mutex<State>);
 
@@ -30,6 +30,7 @@ struct State {
     /// reach the last one.
     unapplied: [Option<CommitReport>; 2],
     lacks_majority: bool,
+    is_quiet: bool,
 }
 
 impl State {
@@ -80,6 +81,15 @@ impl LeaderContact {
 
     pub(super) fn set_lacks_majority(&self, lacks_majority: bool) {
         self.state().lacks_majority = lacks_majority;
+    }
+
+    /// Whether the replica leads, and is in a [quiet phase](super::quorum_check).
+    pub(super) fn is_quiet(&self) -> bool {
+        self.state().is_quiet
+    }
+
+    pub(super) fn set_quiet(&self, is_quiet: bool) {
+        self.state().is_quiet = is_quiet;
     }
 }
 

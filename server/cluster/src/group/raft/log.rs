@@ -94,7 +94,7 @@ impl<S: StateMachine> Clone for Log<S> {
     }
 }
 
-fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
+pub(super) fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
     match &entry.payload {
         EntryPayload::Normal(proposal) => S::command_bytes(&proposal.0),
         _ => EMPTY_ENTRY_BYTES,
@@ -340,6 +340,13 @@ impl<S: StateMachine> Log<S> {
     /// The size of all entries.
     pub(super) fn bytes(&self) -> usize {
         self.lock().bytes
+    }
+
+    /// The size of the stored entries from `index` on.
+    pub(super) fn bytes_from(&self, index: u64) -> usize {
+        let inner = self.lock();
+        let entries = inner.entries.iter().skip(inner.count_before(index));
+        entries.map(entry_bytes::<S>).sum()
     }
 
     /// Waits until the log has grown large enough for a compaction.

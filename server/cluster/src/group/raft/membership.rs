@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::{
     group::{ChangeError, LogPosition, ReplicaId, ReplicaIdScheme, StateMachine, Status},
     ids::NodeId,
-    limits::{LEADER_CONTACT_TIMEOUT, PROMOTION_LAG_MAX},
+    limits::{LEADER_CONTACT_TIMEOUT, PROMOTION_LAG_MAX, TRANSFER_LAG_BYTES_MAX},
     transport::Address,
 };
 
@@ -63,8 +63,8 @@ impl<S: StateMachine> Inner<S> {
             if status.membership.members.contains_key(&learner.node) {
                 return Ok(());
             }
-            // With a committed entry of this term, no replica that an earlier leader added without
-            // this one's knowledge can become a member later.
+            // Require a committed entry of this term. After that, an unknown replica that an earlier leader has added
+            // can no longer become a member.
             self.leadership().map_err(|_| ChangeError::InProgress)?;
             let id = match kind {
                 ReplicaIdScheme::OncePerNode => ReplicaId::first(learner.node),
@@ -185,7 +185,8 @@ impl<S: StateMachine> Inner<S> {
         let match_index = metrics.replication.as_ref()?.get(&id)?.as_ref()?.index();
         let last_response = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
         let could_win = last_response.elapsed() < LEADER_CONTACT_TIMEOUT
-            && metrics.last_log_index? <= match_index + PROMOTION_LAG_MAX;
+            && metrics.last_log_index? <= match_index + PROMOTION_LAG_MAX
+            && self.log.bytes_from(match_index + 1) <= TRANSFER_LAG_BYTES_MAX;
         (in_force && could_win).then_some(id)
     }
 

@@ -68,6 +68,7 @@ mod network;
 mod pacemaker;
 mod proposal_batcher;
 mod proposals;
+mod quorum_check;
 mod read_barrier;
 mod replacement;
 mod replica_client;

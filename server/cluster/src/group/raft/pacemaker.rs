@@ -10,13 +10,14 @@ use std::sync::Weak;
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use trandb_database::task::sleep_coalesced;
 
-use super::{Inner, Settings, maintenance};
+use super::{Inner, Settings, maintenance, quorum_check::QuorumCheck};
 use crate::group::StateMachine;
 
 /// Runs until the replica is dropped or has stopped.
 pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, settings: Settings) {
     let heartbeat = settings.heartbeat;
     let (mut log_end, mut skips) = (None, false);
+    let mut quorum_check = QuorumCheck::new(&settings);
     loop {
         sleep_coalesced(heartbeat).await;
         let Some(replica) = replica.upgrade().filter(|replica| !replica.is_shut_down()) else {
@@ -26,7 +27,9 @@ pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, settings: Sett
         let is_leader = raft.metrics().borrow_watched().state == ServerState::Leader;
         let previous_end = std::mem::replace(&mut log_end, replica.log.last_position());
         skips = !skips && log_end == previous_end && !settings.read_lease;
-        replica.record_majority_contact();
+        let silence = replica.record_majority_contact();
+        let is_quiet = is_leader && quorum_check.beat(replica.log.term(), silence);
+        replica.leader_contact.set_quiet(is_quiet);
         if is_leader && !skips && raft.trigger().heartbeat().await.is_err() {
             return;
         }

@@ -14,14 +14,14 @@ use crate::{
     codec::{decode, encode},
     group::{ReplicaId, StateMachine},
     ids::{Epoch, GroupId},
-    limits::APPEND_TIMEOUT,
+    limits::{APPEND_BYTES_PER_SECOND_MIN, APPEND_TIMEOUT},
     transport::{Address, Refusal, Request, Transport, TransportError},
 };
 
 use super::{
     leader_contact::LeaderContact,
     lease::Lease,
-    log::Log,
+    log::{Log, entry_bytes},
     replacement::FollowerRequest,
     rpc::{AppendRequest, AppendResponse, RaftRequest},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
@@ -90,6 +90,9 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         &self,
         mut request: AppendEntriesRequest<TypeConfig<S>>,
     ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        if self.local.leader_contact.is_quiet() {
+            return Err(Unreachable::from_string("the leader lacks a majority").into());
+        }
         if self.local.leader_contact.lacks_majority() {
             // A later leader may have committed more, so the follower must not conclude that it is current.
             request.leader_commit = None;
@@ -101,8 +104,11 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             .last()
             .map(|entry| entry.log_id)
             .or(previous);
+        let bytes: usize = request.entries.iter().map(entry_bytes::<S>).sum();
+        let timeout =
+            APPEND_TIMEOUT + Duration::from_secs((bytes / APPEND_BYTES_PER_SECOND_MIN) as u64);
         let request = RaftRequest::Append(AppendRequest::new(&request));
-        let response: AppendResponse = self.call(&request, APPEND_TIMEOUT).await?;
+        let response: AppendResponse = self.call(&request, timeout).await?;
         response.load(previous, last).ok_or_else(malformed_response)
     }
 }

@@ -75,9 +75,8 @@ impl Settings {
             api_channel_size: Some(4_096),
             notification_channel_size: Some(4_096),
             state_machine_channel_size: Some(1_024),
-            // A leader without a majority pauses its heartbeats regularly, so that the others can
-            // elect a new one. This is the shortest interval that openraft allows.
-            quorum_loss_probe_interval: Some(2 * millis(self.election_max)),
+            // `quorum_check` silences a leader without a majority.
+            quorum_loss_probe_interval: None,
             // An unreachable replica is retried often enough to be found soon after it returns.
             backoff: Some("50ms 100ms ..500ms".to_owned()),
             ..Config::default()

@@ -1,4 +1,4 @@
-//! Reads of a replica's state without a word from its leader, and the age of that state.
+//! Reads of a replica's state without contacting its leader, and the age of that state.
 
 use std::time::Duration;
 
@@ -52,8 +52,8 @@ impl<S: StateMachine> Inner<S> {
         }
     }
 
-    /// If this replica leads, records when a majority has last acknowledged that.
-    pub(super) fn record_majority_contact(&self) {
+    /// If this replica leads, records when a majority has last acknowledged that, and returns the time since then.
+    pub(super) fn record_majority_contact(&self) -> Option<Duration> {
         let (vote, applied, silence) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -78,5 +78,6 @@ impl<S: StateMachine> Inner<S> {
             // A leader applies a write before it acknowledges the write.
             self.record_commit(vote, applied, at);
         }
+        silence
     }
 }

@@ -14,3 +14,4 @@ pub(super) mod problems;
 pub(super) mod report;
 pub(super) mod standstill;
 pub(super) mod status;
+pub(super) mod usage_board;

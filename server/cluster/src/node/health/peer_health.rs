@@ -33,7 +33,8 @@ pub(crate) struct PeerHealth {
     leaders: BTreeMap<ShardId, Leader>,
     /// The end of the probation of each node whose disk was bad.
     probations: BTreeMap<NodeId, Instant>,
-    /// The rounds in a row in which a node has suspected another one, while this node suspected neither.
+    /// For each pair of nodes, the consecutive rounds in which the first has suspected the second while this node
+    /// reached both.
     failing_links: BTreeMap<(NodeId, NodeId), u32>,
 }
 
@@ -82,10 +83,25 @@ impl PeerHealth {
         }
     }
 
-    /// Each other node with a node that it does not reach, although that one runs.
+    /// The pairs of other nodes in which the first cannot reach the second, although the second is running.
     pub(crate) fn cut_links(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         let links = self.failing_links.iter();
         links.filter_map(|(link, rounds)| (*rounds >= CUT_AFTER_ROUNDS).then_some(*link))
+    }
+
+    /// Whether most of `voters` cannot call `node`, and so cannot forward requests to it.
+    pub(crate) fn is_unreachable(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        let cut = self
+            .cut_links()
+            .filter(|(from, to)| *to == node && voters.contains(from));
+        2 * cut.count() > voters.len()
+    }
+
+    /// Whether `node` reports that it reaches too few of `voters` to win an election.
+    pub(crate) fn lacks_majority(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+        self.reports.get(&node).is_some_and(|report| {
+            2 * voters.difference(&report.obstacles.suspects).count() <= voters.len()
+        })
     }
 
     fn record_leader(&mut self, node: NodeId, group: &LedShard) {

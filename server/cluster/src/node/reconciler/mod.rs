@@ -49,9 +49,11 @@ const NEW_SHARDS_INTERVAL: Duration = Duration::from_secs(1);
 /// spares nodes that have just started, and those that come and go.
 const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 
-/// Time for which the disk must have been bad before its node hands over. Other nodes report meanwhile whether
-/// their disks are bad too. A leader with a bad disk still serves reads, but such a node cannot become one.
-const BAD_DISK_DELAY: Duration = Duration::from_millis(1_500);
+/// Time for which a leader must have had a bad disk, or been unreachable, before it hands over.
+///
+/// Other nodes report meanwhile whether their disks are bad too. A leader with a bad disk still serves reads, but a
+/// node with a bad disk cannot be elected.
+const ABDICATION_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Changes the membership of the groups that this node leads, until the node stops.
 pub(super) struct Reconciler {
@@ -147,9 +149,13 @@ impl Reconciler {
         let status = replica.status();
         let peers = self.peer_health.borrow();
         let mut avoided = peers.unfit();
-        if self.local_health.disk() != DiskCondition::Healthy
-            && let Some(to) =
-                status.next_leader(|node| !avoided.contains(&node) && status.can_lead(node))
+        let voter_sets = || status.membership.voters.iter();
+        let could_win = |node| !voter_sets().any(|voters| peers.lacks_majority(node, voters));
+        let is_unreachable = voter_sets().any(|voters| peers.is_unreachable(status.node, voters));
+        if (is_unreachable || self.local_health.disk() != DiskCondition::Healthy)
+            && let Some(to) = status.next_leader(|node| {
+                !avoided.contains(&node) && status.can_lead(node) && could_win(node)
+            })
         {
             return Some(Step::Abdicate(to));
         }
@@ -160,10 +166,14 @@ impl Reconciler {
                 .is_some_and(|shard| report.declined.contains(&shard))
         });
         avoided.extend(declining.map(|report| report.node));
-        self.groups.map(|map| {
+        let step = self.groups.map(|map| {
             let desired = DesiredMembership::of_group(map, group)?;
             next_step(&status, map, &desired, &avoided)
-        })
+        });
+        match step {
+            Some(Step::TransferLeadership(to)) if !could_win(to) => None,
+            step => step,
+        }
     }
 
     /// Asks the node `new` to reserve the memory for a replica. Returns whether the replica may be added.
@@ -246,7 +256,7 @@ struct TransferTimer {
 enum TransferReason {
     /// This node is the preferred leader.
     Preferred(NodeId),
-    BadDisk,
+    Unfit,
 }
 
 impl TransferTimer {
@@ -254,7 +264,7 @@ impl TransferTimer {
     fn is_due(&mut self, step: Option<&Step>, now: Instant) -> bool {
         let (reason, delay) = match step {
             Some(Step::TransferLeadership(to)) => (TransferReason::Preferred(*to), TRANSFER_DELAY),
-            Some(Step::Abdicate(_)) => (TransferReason::BadDisk, BAD_DISK_DELAY),
+            Some(Step::Abdicate(_)) => (TransferReason::Unfit, ABDICATION_DELAY),
             _ => {
                 self.pending = None;
                 return step.is_some();
@@ -264,7 +274,7 @@ impl TransferTimer {
         let since = ongoing.map_or(now, |(_, since)| since);
         let is_due = now.duration_since(since) >= delay;
         // A replica whose disk hangs cannot store the next term, and goes on calling itself the leader.
-        let is_over = is_due && reason == TransferReason::BadDisk;
+        let is_over = is_due && reason == TransferReason::Unfit;
         self.pending = (!is_over).then_some((reason, since));
         is_due
     }

@@ -23,11 +23,11 @@ pub(super) enum Step {
     Remove(BTreeSet<NodeId>),
     /// Adds a member without a vote.
     AddLearner(Address),
-    /// Hands over to any desired voter, since this node is none.
+    /// Hands over to any desired voter, since this node is not a desired voter.
     HandOverLeadership,
     /// Hands over to the preferred leader. The membership is as desired.
     TransferLeadership(NodeId),
-    /// Hands over to this voter, since the leader's disk is bad.
+    /// Hands over to this voter, since the leader's disk is bad or most voters cannot call the leader.
     Abdicate(NodeId),
 }
 
@@ -44,7 +44,9 @@ impl Step {
             Self::AddLearner(learner) => format!("add {} without a vote", name(&learner.node)),
             Self::HandOverLeadership => "hand the leadership over".to_owned(),
             Self::TransferLeadership(to) => format!("let {} lead", name(to)),
-            Self::Abdicate(to) => format!("let {} lead, since this node's disk is bad", name(to)),
+            Self::Abdicate(to) => {
+                format!("let {} lead, since this node is unfit to lead", name(to))
+            }
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::TryFutureExt as _;
+use futures_util::{TryFutureExt as _, future::Either};
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::protocol::{self, ProtocolVersion};
@@ -10,6 +10,7 @@ use trandb_engine::ShardId;
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
+    forward_window::ForwardWindows,
     local_replicas::LocalReplicas,
     read_index::confirmed_claim,
     shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
@@ -17,7 +18,7 @@ use super::{
 use crate::{
     cluster_map::ClusterMap,
     codec::decode,
-    limits::READ_ATTEMPT_TIMEOUT,
+    limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
     node::{
         lifecycle::Lifecycle,
         peer_request::{ForwardedRequest, LeadershipClaim, PeerRequest, TracedResult},
@@ -37,6 +38,7 @@ pub(crate) struct LeaderClient {
     pub(crate) local_shards: Arc<LocalReplicas>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) windows: ForwardWindows,
 }
 
 impl LeaderClient {
@@ -151,7 +153,15 @@ impl LeaderClient {
         operation: &ShardRequest,
         deadline: Instant,
     ) -> impl Future<Output = RouteResult> {
-        self.forward(to, shard, operation, deadline)
+        let forward = self.forward(to, shard, operation, deadline);
+        let bytes = operation.command_bytes();
+        let result = if bytes < FORWARD_WINDOW_FROM_BYTES {
+            Either::Left(forward)
+        } else {
+            let in_window = self.windows.run((to.node, shard), bytes, deadline, forward);
+            Either::Right(Box::pin(in_window))
+        };
+        result
             .map_ok(|response| response.without_layout(&self.groups.layout))
             .in_span(Stage::Peer)
     }

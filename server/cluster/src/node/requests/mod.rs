@@ -3,6 +3,7 @@
 //! [`router`] is the entry point at the node that the client has asked, and [`local_replicas`] at the leader.
 
 pub(super) mod admission;
+pub(super) mod forward_window;
 pub(super) mod gate_queue;
 pub(super) mod gatekeeper;
 pub(super) mod leader_client;

@@ -17,7 +17,7 @@ use trandb_engine::{
 };
 
 use crate::{
-    group::{ProposeError, ReadError},
+    group::{ProposeError, ReadError, StateMachine as _},
     limits::BATCH_BYTES,
     node::replicas::known_layout::KnownLayout,
     transport::Address,
@@ -340,6 +340,16 @@ impl ShardRequest {
 
     pub(crate) fn is_command(&self) -> bool {
         matches!(self, Self::Execute(_) | Self::ExecuteGated { .. })
+    }
+
+    /// The size of the command, or 0 for a read.
+    pub(crate) fn command_bytes(&self) -> usize {
+        match self {
+            Self::Execute(command) | Self::ExecuteGated { command, .. } => {
+                Shard::command_bytes(command)
+            }
+            _ => 0,
+        }
     }
 }
 

@@ -9,6 +9,8 @@ mod cluster;
 mod contention;
 mod databases;
 mod disks;
+mod elections;
+mod load;
 mod members;
 mod moves;
 mod network;

@@ -41,6 +41,8 @@ struct Partition {
     isolated: BTreeSet<usize>,
     /// A machine that reaches all others.
     bridge: Option<usize>,
+    /// A machine that can call the others, but that nobody can call.
+    firewalled: Option<usize>,
 }
 
 #[derive(Default)]
@@ -92,7 +94,17 @@ impl Switch {
     /// Like [`isolate`](Self::isolate), but `bridge` reaches both sides.
     pub(super) fn isolate_with_bridge(&self, machines: &[usize], bridge: Option<usize>) {
         let isolated = machines.iter().copied().collect();
-        self.partition.send_replace(Partition { isolated, bridge });
+        self.partition.send_replace(Partition {
+            isolated,
+            bridge,
+            firewalled: None,
+        });
+    }
+
+    /// Holds back the connections that other machines open to `machine`.
+    pub(super) fn block_calls_to(&self, machine: usize) {
+        self.partition
+            .send_modify(|partition| partition.firewalled = Some(machine));
     }
 
     /// Ends the partition.
@@ -115,9 +127,17 @@ impl Switch {
 
     async fn wait_for_link(&self, [a, b]: [usize; 2]) {
         let mut partition = self.partition.subscribe();
-        let link = partition.wait_for(|Partition { isolated, bridge }| {
-            isolated.contains(&a) == isolated.contains(&b) || [Some(a), Some(b)].contains(bridge)
-        });
+        let link = partition.wait_for(
+            |Partition {
+                 isolated,
+                 bridge,
+                 firewalled,
+             }| {
+                let is_bridged = [Some(a), Some(b)].contains(bridge);
+                (is_bridged || isolated.contains(&a) == isolated.contains(&b))
+                    && *firewalled != Some(b)
+            },
+        );
         drop(link.await);
     }
 

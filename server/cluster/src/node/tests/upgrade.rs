@@ -448,6 +448,7 @@ fn first_version(group: GroupId, body: &[u8]) -> u16 {
         PeerRequest::Time => 4,
         PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
         PeerRequest::ReserveMemory(..) => 7,
+        PeerRequest::Usage => 12,
         _ => 1,
     }
 }
@@ -455,6 +456,7 @@ fn first_version(group: GroupId, body: &[u8]) -> u16 {
 /// Sends all kinds of requests through a follower. Those of later versions must be refused.
 async fn use_all_features(cluster: &Cluster, version: u16) {
     let (router, now) = (cluster.router(0), cluster.node(0).clock().now());
+    trandb_database::usage::UsageExchange::poll_peer_usage(cluster.node(0));
     for (first, command) in commands(now) {
         let reply = cluster.execute(0, &command).await;
         assert_eq!(reply.is_ok(), first <= version, "{version}: {command:?}");

@@ -143,7 +143,7 @@ impl PendingResponse {
 
     /// Charges a request with a body of `bytes` to `share`, and lets it wait for its turn. It must not have been polled yet.
     pub(super) fn in_share(mut self, share: &Arc<Share>, bytes: u64) -> Self {
-        let Some(turn) = share.take_turn(bytes) else {
+        let Some(turn) = share.take_turn(Some(bytes)) else {
             self.unfinished = Some(share.begin(bytes));
             return self;
         };

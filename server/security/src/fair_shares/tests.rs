@@ -1,0 +1,99 @@
+//! A simulation of three nodes, whose clients all wait for the CPU of the first node.
+
+use std::sync::{
+    Mutex,
+    atomic::{AtomicU32, Ordering::Relaxed},
+};
+
+use tokio::{sync::Semaphore, task::JoinSet};
+
+use super::*;
+
+/// The leader's time for one request.
+const SERVICE_TIME: Duration = Duration::from_millis(1);
+
+/// The view that one node has of the reports of all nodes.
+struct Exchange<'a>(usize, &'a Mutex<[UsageReport; 3]>);
+
+impl UsageExchange for Exchange<'_> {
+    fn publish_usage(&self, report: UsageReport) {
+        self.1.lock().unwrap()[self.0] = report;
+    }
+
+    fn poll_peer_usage(&self) -> Vec<UsageReport> {
+        let mut reports = self.1.lock().unwrap().to_vec();
+        reports.remove(self.0);
+        reports
+    }
+}
+
+async fn run_client(share: Arc<Share>, leader: Arc<Semaphore>, served: Arc<AtomicU32>) {
+    loop {
+        if let Some(turn) = share.take_turn(Some(0)) {
+            turn.wait().await;
+        }
+        let _cpu = leader.acquire().await;
+        sleep(SERVICE_TIME).await;
+        served.fetch_add(1, Relaxed);
+    }
+}
+
+/// Takes the connections of two tokens to each node. Returns their percentages of the leader's time, after a warm-up.
+async fn percentages(connections: [[usize; 3]; 2]) -> [u32; 2] {
+    let reports = Mutex::default();
+    let exchanges = [0, 1, 2].map(|node| Exchange(node, &reports));
+    let mut nodes = exchanges.each_ref().map(|exchange| {
+        let shares = ["flood", "app"].map(|name| Arc::new(Share::new(name)));
+        Controller::new(shares.into(), Some(exchange))
+    });
+    let (leader, mut clients) = (Arc::new(Semaphore::new(1)), JoinSet::new());
+    let served = [0, 1].map(|token| {
+        let served = Arc::new(AtomicU32::new(0));
+        for (node, count) in nodes.iter().zip(connections[token]) {
+            for share in vec![Arc::clone(&node.shares[token]); count] {
+                clients.spawn(run_client(share, Arc::clone(&leader), Arc::clone(&served)));
+            }
+        }
+        served
+    });
+    let loads = [CpuLoad::Saturated, CpuLoad::Idle, CpuLoad::Idle];
+    let mut run_for = async |intervals| {
+        for _ in 0..intervals {
+            sleep(INTERVAL).await;
+            for (node, load) in nodes.iter_mut().zip(loads) {
+                node.step(INTERVAL, load);
+            }
+        }
+        served.each_ref().map(|it| it.swap(0, Relaxed) / intervals)
+    };
+    run_for(40).await;
+    run_for(20).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn shares_are_fair_whichever_nodes_the_tokens_use() {
+    for flood in [[90, 0, 0], [0, 90, 0], [30, 30, 30], [0, 85, 5]] {
+        for app in [[6, 0, 0], [0, 0, 6], [2, 2, 2]] {
+            let shares = percentages([flood, app]).await;
+            assert!(
+                shares[0] >= 33 && shares[1] >= 55,
+                "{flood:?} beside {app:?}: {shares:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn controller_leaves_no_pace_and_no_report_behind() {
+    let (reports, share) = (Mutex::default(), Arc::new(Share::new("app")));
+    let exchange = Exchange(0, &reports);
+    let mut controller = Controller::new([Arc::clone(&share)].into(), Some(&exchange));
+    assert_eq!(controller.interval(), IDLE_INTERVAL);
+    share.charge(1, 0);
+    controller.step(INTERVAL, CpuLoad::Saturated);
+    assert_eq!(controller.interval(), INTERVAL);
+    share.set_pace(Some(1.0));
+    drop(controller);
+    assert!(!share.is_slowed());
+    assert_eq!(reports.lock().unwrap()[0], UsageReport::default());
+}
