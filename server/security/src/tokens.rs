@@ -292,11 +292,11 @@ impl Principal {
         self.rate().is_some() || self.share().is_some()
     }
 
-    /// Counts requests and the bytes of bodies against the client's rate and its fair share.
+    /// Counts requests and a part of a body against the client's rate and its fair share.
     pub fn charge(&self, requests: u64, bytes: u64) {
         self.charge_rate(requests, bytes);
         if let Some(share) = self.share() {
-            share.charge(requests, bytes);
+            share.charge_part(requests, bytes);
         }
     }
 

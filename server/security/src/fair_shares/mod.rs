@@ -11,6 +11,7 @@ mod balancer;
 mod share;
 #[cfg(test)]
 mod tests;
+mod weights;
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,6 +57,11 @@ struct Controller<'a> {
 
 impl<'a> Controller<'a> {
     fn new(shares: Shares, cluster: Option<&'a dyn UsageExchange>) -> Self {
+        if cluster.is_some() {
+            for share in &*shares {
+                share.use_cluster_weights();
+            }
+        }
         Self {
             balancer: Balancer::new(shares.len()),
             shares,

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -11,14 +11,7 @@ use std::{
 use tokio::time::{Instant, sleep_until};
 use trandb_database::usage::Usage;
 
-/// Work is counted in bytes of bodies. A request takes about as long as this many.
-const REQUEST_WORK: u64 = 8 * 1024;
-
-/// The work of each operation of a transaction in its shard.
-const OPERATION_WORK: u64 = REQUEST_WORK / 4;
-
-/// The time in a handler that counts as one byte.
-const NANOS_PER_WORK: u128 = 2;
+use super::weights::{LARGE_BODY_BYTES, OPERATION_WORK, REQUEST_WORK, Weights};
 
 /// The longest delay of a small request. It is shorter than the time for which the clients wait for one attempt.
 const SMALL_DELAY_MAX: Duration = Duration::from_secs(3);
@@ -26,7 +19,6 @@ const SMALL_DELAY_MAX: Duration = Duration::from_secs(3);
 /// The longest delay of a request with a large body. With the shorter limit, a few dozen connections would get enough
 /// large values through to saturate a cluster.
 const DELAY_MAX: Duration = Duration::from_secs(30);
-const LARGE_BODY_BYTES: u64 = 256 * 1024;
 
 /// The shortest delay that is worth a timer.
 const DELAY_MIN: Duration = Duration::from_millis(2);
@@ -41,6 +33,8 @@ const RECHECK_AFTER: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Share {
     name: String,
+    /// Unset on a single server.
+    weights: OnceLock<Weights>,
     /// The work since the balancer's last decision.
     work: AtomicU64,
     /// The bytes of the bodies whose requests have no response yet. An empty body counts as one byte.
@@ -133,6 +127,7 @@ impl Share {
     pub(crate) fn new(name: &str) -> Self {
         Self {
             name: name.to_owned(),
+            weights: OnceLock::new(),
             work: AtomicU64::new(0),
             unfinished: AtomicU64::new(0),
             is_slowed: AtomicBool::new(false),
@@ -150,6 +145,14 @@ impl Share {
         &self.name
     }
 
+    pub(super) fn use_cluster_weights(&self) {
+        self.weights.get_or_init(|| Weights::CLUSTER);
+    }
+
+    fn weights(&self) -> Weights {
+        *self.weights.get().unwrap_or(&Weights::SINGLE_SERVER)
+    }
+
     pub(crate) fn delayed_requests(&self) -> u64 {
         self.delayed_requests.load(Relaxed)
     }
@@ -162,7 +165,7 @@ impl Share {
 
     /// Counts a request with a body of `bytes`, or of unknown length. Returns its turn, unless it may begin now.
     pub fn take_turn(self: &Arc<Self>, bytes: Option<u64>) -> Option<Turn> {
-        let place = self.add_work(REQUEST_WORK + bytes.unwrap_or(0))?;
+        let place = self.add_work(REQUEST_WORK + self.weights().of_body(bytes.unwrap_or(0)))?;
         self.delayed_requests.fetch_add(1, Relaxed);
         Some(Turn {
             share: Arc::clone(self),
@@ -174,8 +177,13 @@ impl Share {
         })
     }
 
-    /// Counts requests and bytes that are not delayed. Later requests pay for them.
+    /// Counts requests and a body that are not delayed. Later requests pay for them.
     pub fn charge(&self, requests: u64, bytes: u64) {
+        self.add_work(requests * REQUEST_WORK + self.weights().of_body(bytes));
+    }
+
+    /// Like [`Self::charge`], for `bytes` that may be only a part of a large body.
+    pub(crate) fn charge_part(&self, requests: u64, bytes: u64) {
         self.add_work(requests * REQUEST_WORK + bytes);
     }
 
@@ -188,8 +196,7 @@ impl Share {
 
     /// Counts the time for which a handler has run. This covers requests that are small but expensive.
     pub fn charge_time(&self, time: Duration) {
-        let work = u32::try_from(time.as_nanos() / NANOS_PER_WORK).unwrap_or(u32::MAX);
-        self.add_work(work.into());
+        self.add_work(self.weights().of_time(time));
     }
 
     /// Notes that the server has begun a request with a body of `bytes`.
@@ -265,6 +272,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slowed_requests_take_turns_by_their_size() {
         let share = Arc::new(Share::new("app"));
+        share.use_cluster_weights();
         let turn = |bytes| share.take_turn(Some(bytes));
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);
@@ -283,7 +291,7 @@ mod tests {
     #[tokio::test]
     async fn work_includes_operations_and_time() {
         let share = Arc::new(Share::new("app"));
-        share.charge(2, 100);
+        share.charge_part(2, 100);
         let _operations = share.begin_operations(4);
         share.charge_time(Duration::from_micros(1));
         let expected = Usage {

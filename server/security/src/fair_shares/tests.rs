@@ -97,3 +97,24 @@ async fn controller_leaves_no_pace_and_no_report_behind() {
     assert!(!share.is_slowed());
     assert_eq!(reports.lock().unwrap()[0], UsageReport::default());
 }
+
+#[tokio::test]
+async fn weights_depend_on_the_kind_of_server() {
+    let work = |cluster: Option<&dyn UsageExchange>| {
+        let share = Arc::new(Share::new("app"));
+        let _controller = Controller::new([Arc::clone(&share)].into(), cluster);
+        let charges: [&dyn Fn(); 3] = [
+            &|| drop(share.take_turn(Some(64 << 10))),
+            &|| share.charge(2, 1 << 20),
+            &|| share.charge_time(Duration::from_nanos(6 * 8192)),
+        ];
+        let requests = charges.map(|charge| {
+            charge();
+            share.take_usage(Duration::from_secs(1)).rate / 8192.0
+        });
+        requests.to_vec()
+    };
+    assert_eq!(work(None), [3.0, 106.0, 3.0]);
+    let reports = Mutex::default();
+    assert_eq!(work(Some(&Exchange(0, &reports))), [9.0, 130.0, 1.0]);
+}

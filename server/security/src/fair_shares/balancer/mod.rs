@@ -34,6 +34,9 @@ const NEGLIGIBLE: f64 = 50.0;
 const TRIAL_INTERVALS: u32 = 20;
 const SPARED_INTERVALS: u32 = 100;
 
+/// The least number of intervals between two [retests](Balancer::release_overtaken) of a share.
+const RETESTED_INTERVALS: u32 = 50;
+
 /// The weight of the latest interval in a rate. A flood of large values has only one request in several intervals.
 const SMOOTHING: f64 = 0.15;
 
@@ -77,15 +80,17 @@ impl TotalUsage {
 struct Account {
     /// Work per second, smoothed.
     rate: f64,
+    /// The usage in the latest interval.
+    latest: Usage,
     /// As in [`TotalUsage`]. The rate is smoothed.
     peer_rate: f64,
     peers: f64,
     /// The intervals since it became active.
     intervals: f64,
-    unfinished: u64,
     /// The remaining intervals in each state.
     active_for: u32,
     spared_for: u32,
+    retested_for: u32,
     slowing: Option<Slowing>,
 }
 
@@ -98,6 +103,8 @@ struct Slowing {
     /// The intervals since the slowing began, and since the share last reached its pace.
     age: u32,
     unused_for: u32,
+    /// Whether the share is released when a free share overtakes it.
+    needs_retest: bool,
 }
 
 impl Account {
@@ -122,13 +129,14 @@ impl Account {
         self.rate += weight * (usage.rate - self.rate);
         self.peer_rate += weight * (total.peer_rate - self.peer_rate);
         self.peers = total.peers;
-        self.unfinished = usage.unfinished;
+        self.latest = usage;
         self.active_for = if usage.rate > 0.0 {
             MEMORY_INTERVALS
         } else {
             self.active_for.saturating_sub(1)
         };
         self.spared_for = self.spared_for.saturating_sub(1);
+        self.retested_for = self.retested_for.saturating_sub(1);
         if let Some(slowing) = &mut self.slowing {
             let reaches_pace = usage.has_backlog || UNEVEN * self.rate > slowing.pace;
             slowing.unused_for = if reaches_pace {
@@ -169,6 +177,7 @@ impl Balancer {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
             account.record(usage);
         }
+        self.release_overtaken();
         self.release_needless();
         let blocker = self.find_blocker().filter(|_| load != CpuLoad::Idle);
         let is_saturated = load == CpuLoad::Saturated;
@@ -179,10 +188,31 @@ impl Balancer {
                 earlier_rate: account.rate,
                 age: 0,
                 unused_for: 0,
+                needs_retest: account.retested_for == 0,
             });
         }
         for index in 0..self.accounts.len() {
             self.adjust_pace(index, is_saturated, blocker == Some(index));
+        }
+    }
+
+    /// Releases a share at the moment when a free share overtakes it. The free share has either recovered, or begun a
+    /// flood of its own. Only a *retest* without delays tells these apart. A share with a backlog is certainly a flood.
+    fn release_overtaken(&mut self) {
+        let free = self.accounts.iter().filter(|account| account.runs_freely());
+        let top = free.map(|account| account.rate).fold(0.0, f64::max);
+        for account in &mut self.accounts {
+            let Some(slowing) = &mut account.slowing else {
+                continue;
+            };
+            if account.rate > UNEVEN * top {
+                slowing.needs_retest = account.retested_for == 0;
+            } else if account.rate < top
+                && std::mem::take(&mut slowing.needs_retest)
+                && !account.latest.has_backlog
+            {
+                (account.slowing, account.retested_for) = (None, RETESTED_INTERVALS);
+            }
         }
     }
 
@@ -206,8 +236,8 @@ impl Balancer {
         let accounts = self.accounts.iter().enumerate();
         let (index, busiest) =
             accounts.max_by(|(_, one), (_, other)| one.rate.total_cmp(&other.rate))?;
-        let is_held_up = |other: &Account| other.unfinished > 0 && other.rate < busiest.rate;
-        (busiest.unfinished >= BLOCKING_BYTES && self.accounts.iter().any(is_held_up))
+        let is_held_up = |other: &Account| other.latest.unfinished > 0 && other.rate < busiest.rate;
+        (busiest.latest.unfinished >= BLOCKING_BYTES && self.accounts.iter().any(is_held_up))
             .then_some(index)
     }
 
@@ -226,6 +256,8 @@ impl Balancer {
                 other.runs_freely()
                     && other.intervals >= SETTLING_INTERVALS
                     && UNEVEN * other.rate < account.rate
+                    // When a flood begins, the smoothed rate of its victim is still the higher one.
+                    && (blocks || UNEVEN * other.latest.rate < account.latest.rate)
                     && (may_starve_others || NEGLIGIBLE * other.rate > account.rate)
             };
             (is_saturated || blocks)
@@ -275,149 +307,4 @@ impl Balancer {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A client that would do `.1` work per second over `.0` connections.
-    type Client = (f64, f64);
-
-    const FLOOD: Client = (256.0, f64::INFINITY);
-    const BUSY: Client = (32.0, f64::INFINITY);
-    const LIGHT: Client = (4.0, 10.0);
-    const ABSENT: Client = (1.0, 0.0);
-
-    fn alone(usage: Usage) -> TotalUsage {
-        TotalUsage::new(usage, [])
-    }
-
-    /// Runs a server with a capacity of 1,000 that is fair to connections. Returns the mean rates after a warm-up.
-    fn run<const N: usize>(
-        balancer: &mut Balancer,
-        clients: [Client; N],
-        saturated_at: f64,
-    ) -> [f64; N] {
-        let mut means = [0.0; N];
-        for round in 0..130 {
-            let paces: Vec<_> = balancer
-                .paces()
-                .map(|pace| pace.unwrap_or(f64::INFINITY))
-                .collect();
-            let rates_at = |level: f64| -> [f64; N] {
-                std::array::from_fn(|at| (clients[at].0 * level).min(clients[at].1).min(paces[at]))
-            };
-            let levels = (0..500).map(|step| rates_at(1.01_f64.powi(step)));
-            let rates = levels
-                .take_while(|rates| rates.iter().sum::<f64>() <= 1_000.0)
-                .last()
-                .unwrap();
-            let usages = rates.iter().zip(&paces).map(|(&rate, &pace)| Usage {
-                rate,
-                unfinished: 0,
-                has_backlog: rate >= pace,
-            });
-            balancer.decide(
-                usages.map(alone),
-                if rates.iter().sum::<f64>() > saturated_at {
-                    CpuLoad::Saturated
-                } else {
-                    CpuLoad::Busy
-                },
-            );
-            for (mean, rate) in means.iter_mut().zip(rates).filter(|_| round >= 30) {
-                *mean += rate / 100.0;
-            }
-        }
-        means
-    }
-
-    fn rates<const N: usize>(clients: [Client; N]) -> [f64; N] {
-        run(&mut Balancer::new(N), clients, 850.0)
-    }
-
-    #[test]
-    fn busy_tokens_share_a_saturated_server() {
-        let [flood, busy] = rates([FLOOD, BUSY]);
-        assert!(busy > 500.0 && flood > 350.0, "{flood}, {busy}");
-        let three = rates([FLOOD, (128.0, f64::INFINITY), BUSY]);
-        assert!(three.iter().all(|rate| *rate > 200.0), "{three:?}");
-    }
-
-    #[test]
-    fn slowed_token_is_released_when_another_one_floods() {
-        let mut balancer = Balancer::new(2);
-        run(&mut balancer, [BUSY, (1.0, 100.0)], 850.0);
-        let [busy, _] = run(&mut balancer, [BUSY, FLOOD], 850.0);
-        assert!(busy > 500.0, "{busy}");
-    }
-
-    #[test]
-    fn third_token_takes_little_from_the_victim_of_a_flood() {
-        for (third, least) in [((1.0, 1.0), 550.0), ((8.0, 50.0), 380.0)] {
-            let [flood, busy, _] = rates([FLOOD, BUSY, third]);
-            assert!(
-                busy > least && busy > flood,
-                "{flood}, {busy} beside {third:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn flood_gets_what_a_light_token_leaves() {
-        let [flood, light] = rates([FLOOD, LIGHT]);
-        assert!(flood > 900.0 && light > 9.9, "{flood}, {light}");
-    }
-
-    #[test]
-    fn slowing_needs_saturation_and_an_uneven_rival() {
-        for clients in [
-            [FLOOD, ABSENT],
-            [(256.0, 700.0), LIGHT],
-            [(256.0, 300.0), (32.0, 300.0)],
-        ] {
-            let mut balancer = Balancer::new(2);
-            run(&mut balancer, [FLOOD, BUSY], 850.0);
-            assert_eq!(
-                balancer
-                    .paces()
-                    .map(|pace| pace.is_some())
-                    .collect::<Vec<_>>(),
-                [true, false]
-            );
-            run(&mut balancer, clients, 850.0);
-            assert!(balancer.paces().all(|pace| pace.is_none()), "{clients:?}");
-        }
-    }
-
-    #[test]
-    fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
-        let pace = |unfinished: [u64; 2], load| {
-            let mut balancer = Balancer::new(2);
-            for _ in 0..15 {
-                let usage = |(rate, unfinished)| Usage {
-                    rate,
-                    unfinished,
-                    has_backlog: false,
-                };
-                balancer.decide(
-                    [1_000.0, 1.0]
-                        .into_iter()
-                        .zip(unfinished)
-                        .map(usage)
-                        .map(alone),
-                    load,
-                );
-            }
-            balancer.paces().next().flatten()
-        };
-        assert!(pace([4 << 20, 1], CpuLoad::Busy).is_some_and(|pace| pace < 100.0));
-        assert_eq!(pace([4 << 20, 1], CpuLoad::Idle), None);
-        assert_eq!(pace([4 << 20, 0], CpuLoad::Busy), None);
-        assert_eq!(pace([1, 4 << 20], CpuLoad::Busy), None);
-    }
-
-    #[test]
-    fn saturation_by_another_cause_costs_little() {
-        let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
-        assert!(flood > 900.0, "{flood}");
-    }
-}
+mod tests;

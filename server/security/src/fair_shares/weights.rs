@@ -1,0 +1,45 @@
+//! Estimates the work of a request. The unit is the work of one byte in a large body.
+
+use std::time::Duration;
+
+/// The work of a small request.
+pub(super) const REQUEST_WORK: u64 = 8 * 1024;
+
+/// The work of each operation of a transaction in its shard.
+pub(super) const OPERATION_WORK: u64 = REQUEST_WORK / 4;
+
+/// The size from which a body counts as large.
+pub(super) const LARGE_BODY_BYTES: u64 = 256 * 1024;
+
+/// The costs that depend on the kind of server, relative to a small request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Weights {
+    /// The bytes that make one unit, among the first [`LARGE_BODY_BYTES`] of a body.
+    first_bytes_per_work: u64,
+    /// The time in a handler that makes one unit.
+    nanos_per_work: u128,
+}
+
+impl Weights {
+    /// A single server sends a body to no replica, so a body of moderate size is cheap.
+    pub(super) const SINGLE_SERVER: Self = Self {
+        first_bytes_per_work: 4,
+        nanos_per_work: 2,
+    };
+
+    /// Replication makes a small request about three times as expensive, so the same time in a handler weighs less.
+    pub(super) const CLUSTER: Self = Self {
+        first_bytes_per_work: 1,
+        nanos_per_work: 6,
+    };
+
+    pub(super) fn of_body(self, bytes: u64) -> u64 {
+        let first = bytes.min(LARGE_BODY_BYTES);
+        first / self.first_bytes_per_work + (bytes - first)
+    }
+
+    pub(super) fn of_time(self, time: Duration) -> u64 {
+        let work = u32::try_from(time.as_nanos() / self.nanos_per_work);
+        work.unwrap_or(u32::MAX).into()
+    }
+}
