@@ -19,12 +19,19 @@ use crate::JournalFailed;
 /// The part of a sync's duration that the writer waits for more records before the next one.
 const GATHER_DIVISOR: u32 = 2;
 
+/// The longest such wait. A sync that has hung says nothing about the next one.
+const GATHER_MAX: Duration = Duration::from_millis(20);
+
 /// Time for which records gather before a write, unless a reply waits for them. A write for each record
 /// would cost as much as its request.
 const LAZY_WRITE_DELAY: Duration = Duration::from_millis(5);
 
 /// Time between two syncs under [`Fsync::EverySecond`].
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+fn gather_time(sync: Duration) -> Duration {
+    (sync / GATHER_DIVISOR).min(GATHER_MAX)
+}
 
 impl Shared {
     /// Writes records as they come, until the journal is closed or has failed.
@@ -53,7 +60,7 @@ impl Shared {
             if self.options.fsync == Fsync::Always {
                 // Without a pause the writers would split into two groups that wait for each other's
                 // syncs.
-                gather = begin.elapsed() / GATHER_DIVISOR;
+                gather = gather_time(begin.elapsed());
             }
         }
         if let Err(error) = self.finish() {
@@ -288,5 +295,16 @@ impl Shared {
         self.wake_allocator();
         self.stop_watchdog();
         finished
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hung_sync_does_not_delay_the_next_write() {
+        let waits = [4, 30_000].map(|ms| gather_time(Duration::from_millis(ms)).as_millis());
+        assert_eq!(waits, [2, 20]);
     }
 }
