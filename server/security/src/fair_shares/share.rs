@@ -165,15 +165,26 @@ impl Share {
 
     /// Counts a request with a body of `bytes`, or of unknown length. Returns its turn, unless it may begin now.
     pub fn take_turn(self: &Arc<Self>, bytes: Option<u64>) -> Option<Turn> {
-        let place = self.add_work(REQUEST_WORK + self.weights().of_body(bytes.unwrap_or(0)))?;
+        let delay_max = match bytes {
+            Some(..LARGE_BODY_BYTES) => SMALL_DELAY_MAX,
+            _ => DELAY_MAX,
+        };
+        let body_work = self.weights().of_body(bytes.unwrap_or(0));
+        self.enqueue(REQUEST_WORK + body_work, delay_max)
+    }
+
+    /// Like [`Self::take_turn`], for a plain read of one key.
+    pub fn take_read_turn(self: &Arc<Self>) -> Option<Turn> {
+        self.enqueue(self.weights().read_work, SMALL_DELAY_MAX)
+    }
+
+    fn enqueue(self: &Arc<Self>, work: u64, delay_max: Duration) -> Option<Turn> {
+        let place = self.add_work(work)?;
         self.delayed_requests.fetch_add(1, Relaxed);
         Some(Turn {
             share: Arc::clone(self),
             place,
-            delay_max: match bytes {
-                Some(..LARGE_BODY_BYTES) => SMALL_DELAY_MAX,
-                _ => DELAY_MAX,
-            },
+            delay_max,
         })
     }
 

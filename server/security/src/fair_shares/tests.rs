@@ -103,7 +103,8 @@ async fn weights_depend_on_the_kind_of_server() {
     let work = |cluster: Option<&dyn UsageExchange>| {
         let share = Arc::new(Share::new("app"));
         let _controller = Controller::new([Arc::clone(&share)].into(), cluster);
-        let charges: [&dyn Fn(); 3] = [
+        let charges: [&dyn Fn(); 4] = [
+            &|| drop(share.take_read_turn()),
             &|| drop(share.take_turn(Some(64 << 10))),
             &|| share.charge(2, 1 << 20),
             &|| share.charge_time(Duration::from_nanos(6 * 8192)),
@@ -114,7 +115,7 @@ async fn weights_depend_on_the_kind_of_server() {
         });
         requests.to_vec()
     };
-    assert_eq!(work(None), [3.0, 106.0, 3.0]);
+    assert_eq!(work(None), [1.0, 3.0, 106.0, 3.0]);
     let reports = Mutex::default();
-    assert_eq!(work(Some(&Exchange(0, &reports))), [9.0, 130.0, 1.0]);
+    assert_eq!(work(Some(&Exchange(0, &reports))), [0.5, 9.0, 130.0, 1.0]);
 }

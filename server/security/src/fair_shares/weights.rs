@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The work of a small request.
+/// The work of a small write, and the least work of most other requests.
 pub(super) const REQUEST_WORK: u64 = 8 * 1024;
 
 /// The work of each operation of a transaction in its shard.
@@ -11,9 +11,11 @@ pub(super) const OPERATION_WORK: u64 = REQUEST_WORK / 4;
 /// The size from which a body counts as large.
 pub(super) const LARGE_BODY_BYTES: u64 = 256 * 1024;
 
-/// The costs that depend on the kind of server, relative to a small request.
+/// The costs that depend on the kind of server, relative to a small write.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Weights {
+    /// The work of a plain read of one key.
+    pub(super) read_work: u64,
     /// The bytes that make one unit, among the first [`LARGE_BODY_BYTES`] of a body.
     first_bytes_per_work: u64,
     /// The time in a handler that makes one unit.
@@ -23,12 +25,14 @@ pub(super) struct Weights {
 impl Weights {
     /// A single server sends a body to no replica, so a body of moderate size is cheap.
     pub(super) const SINGLE_SERVER: Self = Self {
+        read_work: REQUEST_WORK,
         first_bytes_per_work: 4,
         nanos_per_work: 2,
     };
 
-    /// Replication makes a small request about three times as expensive, so the same time in a handler weighs less.
+    /// Replication makes a small write about three times as expensive. Reads and the time in a handler weigh less beside it.
     pub(super) const CLUSTER: Self = Self {
+        read_work: REQUEST_WORK / 2,
         first_bytes_per_work: 1,
         nanos_per_work: 6,
     };

@@ -143,7 +143,12 @@ impl PendingResponse {
 
     /// Charges a request with a body of `bytes` to `share`, and lets it wait for its turn. It must not have been polled yet.
     pub(super) fn in_share(mut self, share: &Arc<Share>, bytes: u64) -> Self {
-        let Some(turn) = share.take_turn(Some(bytes)) else {
+        let turn = if self.labels == RequestLabels::GET_KEY {
+            share.take_read_turn()
+        } else {
+            share.take_turn(Some(bytes))
+        };
+        let Some(turn) = turn else {
             self.unfinished = Some(share.begin(bytes));
             return self;
         };
