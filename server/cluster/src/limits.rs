@@ -64,6 +64,9 @@ pub const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Time between two pings to a node that owes responses.
 pub const PING_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Longest pause between two parts of a long message that still counts as progress.
+pub const FRAGMENT_GAP_MAX: Duration = Duration::from_millis(400);
+
 /// Time after which a connection is closed if the node owes responses and sends nothing.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -132,9 +135,16 @@ pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
 /// to send megabytes over a slow link. openraft does not enforce it for custom append streams.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An append gets one more second for each this many bytes. Otherwise a large entry on a slow link would time out and be
-/// sent again without end. Heartbeats still notice a lost connection within [`APPEND_TIMEOUT`].
-pub const APPEND_BYTES_PER_SECOND_MIN: usize = 1024 * 1024;
+/// The slowest rate at which a link is expected to carry entries and snapshots. It is half of the 1 MiB/s that the
+/// manual demands, since other traffic shares the link.
+pub const LINK_BYTES_PER_MILLISECOND_MIN: usize = 512;
+
+/// Size from which a request to another replica gets extra time to cross its link, in bytes. Heartbeats are smaller, so
+/// they still notice a lost connection within [`APPEND_TIMEOUT`].
+pub const BULK_REQUEST_BYTES: usize = 4 * 1024;
+
+/// Maximum of unsent bytes in the kernel's buffer of a connection. A heartbeat cannot overtake these bytes.
+pub const SOCKET_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Timeout of a request for a vote, which the voter syncs to its disk.
 pub const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -197,7 +207,8 @@ pub const READ_INDEX_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time after which the next batch starts beside an unfinished one.
 pub const READ_INDEX_OVERLAP_AFTER: Duration = Duration::from_millis(20);
 
-/// Time for one node to answer a read, before the read is retried on another one.
+/// Time for one node to answer a read, before the read is retried on another one. The caller waits longer while large
+/// responses are arriving from that node.
 pub const READ_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 // Batches of requests to one shard.
@@ -263,9 +274,13 @@ pub const PENDING_CREATIONS_MAX: usize = 1_024;
 /// Maximum number of groups whose membership one node changes at the same time.
 pub const MEMBERSHIP_CHANGES_MAX: usize = 4;
 
-/// Maximum number of entries that a replica may lack when it becomes a voter or leader. With more,
+/// Maximum number of entries that a replica may lack when it becomes a voter. With more,
 /// the group would have to wait for it if another voter failed at that moment.
 pub const PROMOTION_LAG_MAX: u64 = 64;
+
+/// Maximum number of entries that a voter may lack when it is asked to lead. In a busy shard, a distant voter always lacks
+/// the entries of a round trip or two.
+pub const TRANSFER_LAG_MAX: u64 = 512;
 
 /// Maximum size of the entries that a voter may lack when it is asked to lead, in bytes. If they take too long to
 /// arrive, the voter declines, and the group needs an election.

@@ -49,6 +49,11 @@ pub trait Transport: Send + Sync + 'static {
     fn has_hung_up(&self, _node: &Address) -> bool {
         false
     }
+
+    /// The size of the requests that wait to be sent to the node, in bytes.
+    fn queued_bytes(&self, _node: &Address) -> usize {
+        0
+    }
 }
 
 /// Answers the requests of peers.

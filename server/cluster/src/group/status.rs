@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     ids::{Epoch, NodeId},
-    limits::PROMOTION_LAG_MAX,
+    limits::TRANSFER_LAG_MAX,
     transport::Address,
 };
 
@@ -108,13 +108,13 @@ pub struct Status {
 }
 
 impl Status {
-    /// On the leader: whether `node` has a vote and lags by at most [`PROMOTION_LAG_MAX`] entries.
+    /// On the leader: whether `node` has a vote and lags by at most [`TRANSFER_LAG_MAX`] entries.
     pub fn can_lead(&self, node: NodeId) -> bool {
         let has = self.match_index.get(&node).copied().flatten();
         let lag = has
             .zip(self.last_index)
             .map(|(has, last)| last.saturating_sub(has));
-        self.membership.is_voter(node) && lag.is_some_and(|lag| lag <= PROMOTION_LAG_MAX)
+        self.membership.is_voter(node) && lag.is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
     }
 
     /// On the leader: the most up-to-date other voter that `may` accepts.

@@ -272,6 +272,11 @@ impl Decoder {
         Ok(None)
     }
 
+    /// Whether a long message has arrived only in part.
+    pub(super) fn has_fragments(&self) -> bool {
+        !self.fragments.is_empty()
+    }
+
     /// Checks that the data may end here. `input` must be what [`decode`](Self::decode) has left.
     ///
     /// # Errors

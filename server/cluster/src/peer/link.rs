@@ -46,8 +46,8 @@ use super::{
 use crate::{
     ids::{GroupId, NodeId},
     limits::{
-        CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, PING_INTERVAL,
-        PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN,
+        CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT, FRAGMENT_GAP_MAX, HANDSHAKE_TIMEOUT,
+        PING_INTERVAL, PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN,
     },
     transport::{Address, Refusal, Request, TransportError},
 };
@@ -77,6 +77,8 @@ struct State {
     last_answered: u64,
     /// The time of the last message from the peer.
     heard_at: Option<Instant>,
+    /// The time at which a part of a long message last arrived.
+    fragment_at: Option<Instant>,
     /// The time of the last message from the peer, or of the first call that it has to answer.
     silent_since: Instant,
     /// The reason why there is no connection, while the link is pausing.
@@ -104,6 +106,7 @@ impl Link {
             last_number: 0,
             last_answered: 0,
             heard_at: None,
+            fragment_at: None,
             silent_since: Instant::now(),
             unreachable: None,
             has_hung_up: false,
@@ -126,6 +129,10 @@ impl Link {
     /// See [`Transport::has_hung_up`](crate::transport::Transport::has_hung_up).
     pub(super) fn has_hung_up(&self) -> bool {
         self.state().has_hung_up
+    }
+
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.state().outbox.bytes()
     }
 
     /// Begins a call to the node `to`.
@@ -322,15 +329,20 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) async fn response(mut self, deadline: Instant) -> CallResult {
-        match timeout_at(deadline, &mut self.response).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(_)) => Err(TransportError::Disconnected(
-                "the link was closed".to_owned(),
-            )),
-            Err(_) => Err(TransportError::TimedOut {
-                sent: self.link.time_out_call(self.number, self.began),
-            }),
+    /// Waits until `deadline`, and then up to `limit` for as long as fragments arrive. The response may be behind them.
+    pub(super) async fn response(mut self, mut deadline: Instant, limit: Instant) -> CallResult {
+        loop {
+            if let Ok(response) = timeout_at(deadline, &mut self.response).await {
+                let closed = |_| TransportError::Disconnected("the link was closed".to_owned());
+                return response.map_err(closed)?;
+            }
+            let fragment_at = self.link.state().fragment_at;
+            let extended = fragment_at.map(|at| limit.min(at + FRAGMENT_GAP_MAX));
+            let Some(later) = extended.filter(|later| *later > deadline) else {
+                let sent = self.link.time_out_call(self.number, self.began);
+                return Err(TransportError::TimedOut { sent });
+            };
+            deadline = later;
         }
     }
 }
@@ -515,11 +527,14 @@ impl LinkTask {
     /// Handles the peer's messages until the connection ends, and keeps it alive.
     async fn read_messages(&self, reader: &mut Reader<impl AsyncRead + Unpin>) -> CloseReason {
         let mut timer = pin!(sleep(PING_INTERVAL));
+        let note_fragment = || self.link.state().fragment_at = Some(Instant::now());
         loop {
             // Messages come first: after a pause of this process the responses may be waiting.
             let (result, is_due) = tokio::select! {
                 biased;
-                message = reader.next() => (message.and_then(|message| self.link.handle_message(message)), false),
+                message = reader.next_with_progress(note_fragment) => {
+                    (message.and_then(|message| self.link.handle_message(message)), false)
+                }
                 () = &mut timer => (self.link.keep_alive(), true),
             };
             if let Err(end) = result {

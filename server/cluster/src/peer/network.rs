@@ -84,7 +84,7 @@ impl Network for Tcp {
 
     async fn connect(&self, addr: &str) -> io::Result<TcpStream> {
         let stream = TcpStream::connect(addr).await?;
-        stream.set_nodelay(true)?;
+        reduce_latency(&stream)?;
         Ok(stream)
     }
 }
@@ -95,7 +95,16 @@ impl Accept for TcpListener {
     async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, from) = TcpListener::accept(self).await?;
         // Fails only on a connection that has already ended, which the first read will report.
-        let _ = stream.set_nodelay(true);
+        let _ = reduce_latency(&stream);
         Ok((stream, from))
     }
+}
+
+/// Keeps short messages from waiting in the kernel.
+fn reduce_latency(stream: &TcpStream) -> io::Result<()> {
+    // Some sandboxes lack this option, and only slow links need it.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream)
+        .set_tcp_notsent_lowat(crate::limits::SOCKET_UNSENT_BYTES_MAX);
+    stream.set_nodelay(true)
 }

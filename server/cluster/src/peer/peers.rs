@@ -68,7 +68,22 @@ impl Peers {
         request: Request,
         deadline: Instant,
     ) -> Result<Bytes, TransportError> {
-        self.begin(to, request, deadline)?.response(deadline).await
+        self.begin(to, request, deadline)?
+            .response(deadline, deadline)
+            .await
+    }
+
+    /// Like [`call`](Transport::call), for a response that may be large. The node must answer before `deadline`. While
+    /// large responses are arriving from that node, the call waits longer, but not beyond `limit`.
+    pub(crate) async fn call_patiently(
+        &self,
+        to: &Address,
+        request: Request,
+        deadline: Instant,
+        limit: Instant,
+    ) -> Result<Bytes, TransportError> {
+        let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
+        call.response(deadline, limit).await
     }
 
     /// Refuses new calls, waits until `deadline` for the pending ones, then closes the connections.
@@ -94,6 +109,11 @@ impl Peers {
     /// No code panics while it holds the lock, so poisoning can be ignored.
     fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn link_to(&self, node: &Address) -> Option<Arc<Link>> {
+        let address = self.addresses.route(node).ok()?;
+        self.links().by_address.get(&address).cloned()
     }
 
     fn begin(
@@ -163,16 +183,14 @@ impl Transport for Peers {
         deadline: Instant,
     ) -> Result<Bytes, TransportError> {
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
-        call.response(deadline).await
+        call.response(deadline, deadline).await
     }
 
     fn has_hung_up(&self, node: &Address) -> bool {
-        self.addresses.route(node).is_ok_and(|address| {
-            let links = self.links();
-            links
-                .by_address
-                .get(&address)
-                .is_some_and(|link| link.has_hung_up())
-        })
+        self.link_to(node).is_some_and(|link| link.has_hung_up())
+    }
+
+    fn queued_bytes(&self, node: &Address) -> usize {
+        self.link_to(node).map_or(0, |link| link.queued_bytes())
     }
 }

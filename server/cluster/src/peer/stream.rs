@@ -72,6 +72,14 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
     /// Reads the next message. Cancel safe: dropping the future loses no data.
     pub(super) async fn next(&mut self) -> Result<Message, CloseReason> {
+        self.next_with_progress(|| ()).await
+    }
+
+    /// Like [`next`](Self::next). Calls `on_fragment` whenever more of a long message has arrived.
+    pub(super) async fn next_with_progress(
+        &mut self,
+        on_fragment: impl Fn(),
+    ) -> Result<Message, CloseReason> {
         loop {
             if let Some(message) = self.decoder.decode(&mut self.buffer)? {
                 return Ok(message);
@@ -80,6 +88,9 @@ impl<R: AsyncRead + Unpin> Reader<R> {
             if self.io.read_buf(&mut self.buffer).await? == 0 {
                 self.decoder.end(&self.buffer)?;
                 return Err(CloseReason::Closed);
+            }
+            if self.decoder.has_fragments() {
+                on_fragment();
             }
         }
     }

@@ -94,7 +94,7 @@ impl<S: StateMachine> Clone for Log<S> {
     }
 }
 
-pub(super) fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
+fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
     match &entry.payload {
         EntryPayload::Normal(proposal) => S::command_bytes(&proposal.0),
         _ => EMPTY_ENTRY_BYTES,

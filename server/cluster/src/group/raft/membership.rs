@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::{
     group::{ChangeError, LogPosition, ReplicaId, ReplicaIdScheme, StateMachine, Status},
     ids::NodeId,
-    limits::{LEADER_CONTACT_TIMEOUT, PROMOTION_LAG_MAX, TRANSFER_LAG_BYTES_MAX},
+    limits::{LEADER_CONTACT_TIMEOUT, TRANSFER_LAG_BYTES_MAX, TRANSFER_LAG_MAX},
     transport::Address,
 };
 
@@ -185,7 +185,7 @@ impl<S: StateMachine> Inner<S> {
         let match_index = metrics.replication.as_ref()?.get(&id)?.as_ref()?.index();
         let last_response = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
         let could_win = last_response.elapsed() < LEADER_CONTACT_TIMEOUT
-            && metrics.last_log_index? <= match_index + PROMOTION_LAG_MAX
+            && metrics.last_log_index? <= match_index + TRANSFER_LAG_MAX
             && self.log.bytes_from(match_index + 1) <= TRANSFER_LAG_BYTES_MAX;
         (in_force && could_win).then_some(id)
     }

@@ -14,14 +14,14 @@ use crate::{
     codec::{decode, encode},
     group::{ReplicaId, StateMachine},
     ids::{Epoch, GroupId},
-    limits::{APPEND_BYTES_PER_SECOND_MIN, APPEND_TIMEOUT},
+    limits::{APPEND_TIMEOUT, BULK_REQUEST_BYTES, LINK_BYTES_PER_MILLISECOND_MIN},
     transport::{Address, Refusal, Request, Transport, TransportError},
 };
 
 use super::{
     leader_contact::LeaderContact,
     lease::Lease,
-    log::{Log, entry_bytes},
+    log::Log,
     replacement::FollowerRequest,
     rpc::{AppendRequest, AppendResponse, RaftRequest},
     snapshot_permits::{SnapshotPermit, SnapshotPermits},
@@ -66,9 +66,19 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             epoch: self.local.epoch,
             body,
         };
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout + self.travel_time(request.body.len());
         let transport = &self.local.transport;
         transport.call(&self.address, request, deadline).await
+    }
+
+    /// The time that a request of `bytes` may need on a slow link, behind the requests of other groups. A request that timed
+    /// out on its way would be sent again and again.
+    fn travel_time(&self, bytes: usize) -> Duration {
+        if bytes < BULK_REQUEST_BYTES {
+            return Duration::ZERO;
+        }
+        let queued = self.local.transport.queued_bytes(&self.address);
+        Duration::from_millis(((queued + bytes) / LINK_BYTES_PER_MILLISECOND_MIN) as u64)
     }
 
     /// Encodes a request to this replica.
@@ -104,11 +114,8 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             .last()
             .map(|entry| entry.log_id)
             .or(previous);
-        let bytes: usize = request.entries.iter().map(entry_bytes::<S>).sum();
-        let timeout =
-            APPEND_TIMEOUT + Duration::from_secs((bytes / APPEND_BYTES_PER_SECOND_MIN) as u64);
         let request = RaftRequest::Append(AppendRequest::new(&request));
-        let response: AppendResponse = self.call(&request, timeout).await?;
+        let response: AppendResponse = self.call(&request, APPEND_TIMEOUT).await?;
         response.load(previous, last).ok_or_else(malformed_response)
     }
 }

@@ -539,6 +539,7 @@ mod tests {
         };
         let transfer = Some(Step::TransferLeadership(NodeId(2)));
         assert_eq!(next(0, 2, &[]), transfer);
+        assert_eq!(next(300, 2, &[]), transfer, "it is busy and distant");
         assert_eq!(next(0, 2, &[2]), None, "it is a suspect");
         assert_eq!(next(900, 2, &[]), None, "it lacks many entries");
         assert_eq!(next(0, 1, &[]), None, "this node should lead");

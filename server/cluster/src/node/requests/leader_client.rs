@@ -25,7 +25,7 @@ use crate::{
         replicas::groups::Groups,
     },
     peer::Peers,
-    transport::{Address, Transport as _, TransportError},
+    transport::{Address, TransportError},
 };
 
 /// Delay before the next search for a leader. A notification of the group's next change would not
@@ -93,6 +93,10 @@ impl LeaderClient {
             sleep_until(deadline.min(now + RETRY_DELAY))
                 .in_span(Stage::Queue)
                 .await;
+            // A command that is proposed without any time left would end with an unknown outcome.
+            if Instant::now() >= deadline {
+                return Err(RequestError::Unavailable);
+            }
             attempts += 1;
         }
     }
@@ -212,7 +216,11 @@ impl LeaderClient {
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));
         }
         let until = operation.reply_deadline(until);
-        match self.peers.call(to, request, until).await {
+        match self
+            .peers
+            .call_patiently(to, request, until, deadline)
+            .await
+        {
             Ok(response) if is_traced => {
                 let traced: TracedResult =
                     decode(&response).ok_or_else(|| no_response(operation))?;

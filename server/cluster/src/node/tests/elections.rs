@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::cluster::{Cluster, SHARD, throughout, within};
-use crate::group::Role;
+use super::cluster::{Cluster, SHARD, put, throughout, within};
+use crate::{group::Role, node::RequestError};
 
 /// Each node has a replica. No node is declared dead, since that would also move its leaderships.
 pub(super) async fn cluster(nodes: u8) -> Cluster {
@@ -87,4 +87,14 @@ async fn leader_that_nobody_can_call_hands_over() {
     for follower in followers {
         cluster.write(follower, "k", "v").await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cut_off_leader_refuses_writes_with_a_known_outcome() {
+    let cluster = cluster(3).await;
+    let leader = leader(&cluster);
+    cluster.network.isolate(&[leader]);
+    sleep(Duration::from_secs(3)).await;
+    let reply = cluster.execute(leader, &put("k", "v")).await;
+    assert_eq!(reply.map(drop), Err(RequestError::Unavailable));
 }
