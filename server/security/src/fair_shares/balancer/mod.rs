@@ -34,6 +34,12 @@ const NEGLIGIBLE: f64 = 50.0;
 const TRIAL_INTERVALS: u32 = 20;
 const SPARED_INTERVALS: u32 = 100;
 
+/// A rate is light beside one that is this many times as high.
+const LIGHT_FACTOR: f64 = 4.0;
+
+/// A rate counts as unchanged while it stays within this factor.
+const UNCHANGED: f64 = 1.5;
+
 /// The least number of intervals between two [retests](Balancer::release_overtaken) of a share.
 const RETESTED_INTERVALS: u32 = 50;
 
@@ -91,6 +97,9 @@ struct Account {
     active_for: u32,
     spared_for: u32,
     retested_for: u32,
+    content_for: u32,
+    /// The rate at which it was last found to be [content](Balancer::release_fruitless).
+    content_rate: f64,
     slowing: Option<Slowing>,
 }
 
@@ -100,6 +109,8 @@ struct Slowing {
     pace: f64,
     /// The share's rate before the slowing.
     earlier_rate: f64,
+    /// The total rate of the free shares before the slowing.
+    earlier_free_rate: f64,
     /// The intervals since the slowing began, and since the share last reached its pace.
     age: u32,
     unused_for: u32,
@@ -110,6 +121,12 @@ struct Slowing {
 impl Account {
     fn runs_freely(&self) -> bool {
         self.active_for > 0 && self.slowing.is_none()
+    }
+
+    /// A lower rate may mean that it is starved now, and a higher rate that it has more to do.
+    fn is_content(&self) -> bool {
+        let unchanged = self.content_rate / UNCHANGED..self.content_rate * UNCHANGED;
+        self.content_for > 0 && unchanged.contains(&self.rate)
     }
 
     /// This node gets an equal part of the pace, or more if the other nodes leave more.
@@ -137,6 +154,7 @@ impl Account {
         };
         self.spared_for = self.spared_for.saturating_sub(1);
         self.retested_for = self.retested_for.saturating_sub(1);
+        self.content_for = self.content_for.saturating_sub(1);
         if let Some(slowing) = &mut self.slowing {
             let reaches_pace = usage.has_backlog || UNEVEN * self.rate > slowing.pace;
             slowing.unused_for = if reaches_pace {
@@ -178,21 +196,60 @@ impl Balancer {
             account.record(usage);
         }
         self.release_overtaken();
+        self.release_fruitless();
         self.release_needless();
         let blocker = self.find_blocker().filter(|_| load != CpuLoad::Idle);
         let is_saturated = load == CpuLoad::Saturated;
-        for index in self.find_floods(is_saturated, blocker) {
+        self.begin_slowing(&self.find_floods(is_saturated, blocker));
+        for index in 0..self.accounts.len() {
+            self.adjust_pace(index, is_saturated, blocker == Some(index));
+        }
+    }
+
+    fn begin_slowing(&mut self, floods: &[usize]) {
+        let earlier_free_rate = (self.accounts.iter().enumerate())
+            .filter(|(index, account)| account.runs_freely() && !floods.contains(index))
+            .map(|(_, account)| account.rate.min(account.latest.rate))
+            .sum();
+        for &index in floods {
             let account = &mut self.accounts[index];
             account.slowing = Some(Slowing {
                 pace: account.rate,
                 earlier_rate: account.rate,
+                earlier_free_rate,
                 age: 0,
                 unused_for: 0,
                 needs_retest: account.retested_for == 0,
             });
         }
-        for index in 0..self.accounts.len() {
-            self.adjust_pace(index, is_saturated, blocker == Some(index));
+    }
+
+    /// Releases the shares that were slowed last, if the free shares are light and have gained nothing from a trial of
+    /// that slowing. Those free shares are *content*: for a while, nobody is slowed for their sake.
+    fn release_fruitless(&mut self) {
+        let free = self.accounts.iter().filter(|account| account.runs_freely());
+        let free_rate: f64 = free.map(|account| account.rate).sum();
+        let ages = self.accounts.iter().filter_map(|it| Some(it.slowing?.age));
+        let Some(youngest) = ages.min().filter(|age| *age >= TRIAL_INTERVALS) else {
+            return;
+        };
+        let is_fruitless = |account: &Account| {
+            account.slowing.is_some_and(|slowing| {
+                slowing.age == youngest
+                    && free_rate < UNCHANGED * slowing.earlier_free_rate
+                    && LIGHT_FACTOR * free_rate < account.rate
+                    && !account.latest.has_backlog
+            })
+        };
+        if !self.accounts.iter().any(is_fruitless) {
+            return;
+        }
+        for account in &mut self.accounts {
+            if account.runs_freely() {
+                (account.content_for, account.content_rate) = (SPARED_INTERVALS, account.rate);
+            } else if is_fruitless(account) {
+                account.slowing = None;
+            }
         }
     }
 
@@ -254,6 +311,7 @@ impl Balancer {
             let may_starve_others = blocks || (!is_any_slowed && account.spared_for == 0);
             let would_gain = |other: &Account| {
                 other.runs_freely()
+                    && (blocks || !other.is_content())
                     && other.intervals >= SETTLING_INTERVALS
                     && UNEVEN * other.rate < account.rate
                     // When a flood begins, the smoothed rate of its victim is still the higher one.

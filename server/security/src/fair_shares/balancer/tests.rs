@@ -124,7 +124,7 @@ fn overtaken_share_is_retested_seldom_and_never_with_a_backlog() {
 
 #[test]
 fn third_token_takes_little_from_the_victim_of_a_flood() {
-    for (third, least) in [((1.0, 1.0), 550.0), ((8.0, 50.0), 380.0)] {
+    for (third, least) in [((1.0, 1.0), 550.0), ((8.0, 50.0), 520.0)] {
         let [flood, busy, _] = rates([FLOOD, BUSY, third]);
         assert!(
             busy > least && busy > flood,
@@ -135,8 +135,11 @@ fn third_token_takes_little_from_the_victim_of_a_flood() {
 
 #[test]
 fn flood_gets_what_a_light_token_leaves() {
-    let [flood, light] = rates([FLOOD, LIGHT]);
-    assert!(flood > 900.0 && light > 9.9, "{flood}, {light}");
+    // A token with a single connection is starved unless the flood stays slowed.
+    for (client, least) in [(LIGHT, 900.0), ((32.0, 50.0), 880.0), ((1.0, 50.0), 650.0)] {
+        let [flood, light] = rates([FLOOD, client]);
+        assert!(flood > least && light > 0.99 * client.1, "{flood}, {light}");
+    }
 }
 
 #[test]
@@ -191,4 +194,20 @@ fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
 fn saturation_by_another_cause_costs_little() {
     let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
     assert!(flood > 900.0, "{flood}");
+}
+
+#[test]
+fn content_token_is_ignored_until_its_rate_changes() {
+    for (later_rate, is_slowed_again) in [(20.0, true), (40.0, false), (60.0, false), (150.0, true)]
+    {
+        let steps = [(40, [900.0, 50.0]), (20, [900.0, later_rate])];
+        let [trial, later] = slowed_intervals(false, steps);
+        assert_eq!((trial, later > 0), (20, is_slowed_again), "{later_rate}");
+    }
+}
+
+#[test]
+fn token_that_stays_negligible_gets_one_trial() {
+    let steps = [(3, [900.0, 1.0]), (60, [900.0, 5.0])];
+    assert_eq!(slowed_intervals(false, steps), [1, 19]);
 }
