@@ -64,8 +64,8 @@ pub const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Time between two pings to a node that owes responses.
 pub const PING_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Longest pause between two parts of a long message that still counts as progress.
-pub const FRAGMENT_GAP_MAX: Duration = Duration::from_millis(400);
+/// Longest pause in the arrival of [bulk](BULK_BYTES) that still counts as progress.
+pub const BULK_GAP_MAX: Duration = Duration::from_millis(400);
 
 /// Time after which a connection is closed if the node owes responses and sends nothing.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -139,9 +139,9 @@ pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// manual demands, since other traffic shares the link.
 pub const LINK_BYTES_PER_MILLISECOND_MIN: usize = 512;
 
-/// Size from which a request to another replica gets extra time to cross its link, in bytes. Heartbeats are smaller, so
+/// Size from which a message counts as *bulk* and gets extra time to cross its link, in bytes. Heartbeats are smaller, so
 /// they still notice a lost connection within [`APPEND_TIMEOUT`].
-pub const BULK_REQUEST_BYTES: usize = 4 * 1024;
+pub const BULK_BYTES: usize = 4 * 1024;
 
 /// Maximum of unsent bytes in the kernel's buffer of a connection. A heartbeat cannot overtake these bytes.
 pub const SOCKET_UNSENT_BYTES_MAX: u32 = 128 * 1024;
@@ -281,6 +281,10 @@ pub const PROMOTION_LAG_MAX: u64 = 64;
 /// Maximum number of entries that a voter may lack when it is asked to lead. In a busy shard, a distant voter always lacks
 /// the entries of a round trip or two.
 pub const TRANSFER_LAG_MAX: u64 = 512;
+
+/// Maximum size of those entries if there are more than [`PROMOTION_LAG_MAX`], in bytes. Many large entries are a sign of
+/// a link that does not keep up.
+pub const TRANSFER_LONG_LAG_BYTES_MAX: usize = 256 * 1024;
 
 /// Maximum size of the entries that a voter may lack when it is asked to lead, in bytes. If they take too long to
 /// arrive, the voter declines, and the group needs an election.

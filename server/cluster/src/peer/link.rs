@@ -46,8 +46,9 @@ use super::{
 use crate::{
     ids::{GroupId, NodeId},
     limits::{
-        CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT, FRAGMENT_GAP_MAX, HANDSHAKE_TIMEOUT,
-        PING_INTERVAL, PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN,
+        BULK_BYTES, BULK_GAP_MAX, CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT,
+        HANDSHAKE_TIMEOUT, PING_INTERVAL, PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX,
+        RECONNECT_DELAY_MIN,
     },
     transport::{Address, Refusal, Request, TransportError},
 };
@@ -77,8 +78,8 @@ struct State {
     last_answered: u64,
     /// The time of the last message from the peer.
     heard_at: Option<Instant>,
-    /// The time at which a part of a long message last arrived.
-    fragment_at: Option<Instant>,
+    /// The time at which a [bulk](BULK_BYTES) response, or a part of one, last arrived.
+    bulk_at: Option<Instant>,
     /// The time of the last message from the peer, or of the first call that it has to answer.
     silent_since: Instant,
     /// The reason why there is no connection, while the link is pausing.
@@ -106,7 +107,7 @@ impl Link {
             last_number: 0,
             last_answered: 0,
             heard_at: None,
-            fragment_at: None,
+            bulk_at: None,
             silent_since: Instant::now(),
             unreachable: None,
             has_hung_up: false,
@@ -192,7 +193,9 @@ impl Link {
     fn time_out_call(&self, number: u64, began: Instant) -> bool {
         let mut state = self.state();
         let sent = !state.outbox.remove(number);
-        let is_silent = state.last_answered < number && state.heard_at <= Some(began);
+        let is_silent = state.last_answered < number
+            && state.heard_at <= Some(began)
+            && state.bulk_at.is_none_or(|at| at.elapsed() >= BULK_GAP_MAX);
         if sent && state.calls.contains_key(&number) && is_silent {
             state.broken = true;
             self.broken.notify_one();
@@ -301,6 +304,9 @@ impl Link {
         state.last_answered = state.last_answered.max(number);
         state.silent_since = Instant::now();
         state.heard_at = Some(state.silent_since);
+        if matches!(&response, Some(Ok(body)) if body.len() >= BULK_BYTES) {
+            state.bulk_at = state.heard_at;
+        }
         drop(state);
         // The caller of a late response may have given up.
         if let Some(response) = response
@@ -329,15 +335,15 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Waits until `deadline`, and then up to `limit` for as long as fragments arrive. The response may be behind them.
+    /// Waits until `deadline`, and then up to `limit` for as long as bulk arrives. The response may be behind it.
     pub(super) async fn response(mut self, mut deadline: Instant, limit: Instant) -> CallResult {
         loop {
             if let Ok(response) = timeout_at(deadline, &mut self.response).await {
                 let closed = |_| TransportError::Disconnected("the link was closed".to_owned());
                 return response.map_err(closed)?;
             }
-            let fragment_at = self.link.state().fragment_at;
-            let extended = fragment_at.map(|at| limit.min(at + FRAGMENT_GAP_MAX));
+            let bulk_at = self.link.state().bulk_at;
+            let extended = bulk_at.map(|at| limit.min(at + BULK_GAP_MAX));
             let Some(later) = extended.filter(|later| *later > deadline) else {
                 let sent = self.link.time_out_call(self.number, self.began);
                 return Err(TransportError::TimedOut { sent });
@@ -527,7 +533,7 @@ impl LinkTask {
     /// Handles the peer's messages until the connection ends, and keeps it alive.
     async fn read_messages(&self, reader: &mut Reader<impl AsyncRead + Unpin>) -> CloseReason {
         let mut timer = pin!(sleep(PING_INTERVAL));
-        let note_fragment = || self.link.state().fragment_at = Some(Instant::now());
+        let note_fragment = || self.link.state().bulk_at = Some(Instant::now());
         loop {
             // Messages come first: after a pause of this process the responses may be waiting.
             let (result, is_due) = tokio::select! {

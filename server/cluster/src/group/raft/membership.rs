@@ -12,7 +12,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::{
     group::{ChangeError, LogPosition, ReplicaId, ReplicaIdScheme, StateMachine, Status},
     ids::NodeId,
-    limits::{LEADER_CONTACT_TIMEOUT, TRANSFER_LAG_BYTES_MAX, TRANSFER_LAG_MAX},
+    limits::{
+        LEADER_CONTACT_TIMEOUT, PROMOTION_LAG_MAX, TRANSFER_LAG_BYTES_MAX, TRANSFER_LAG_MAX,
+        TRANSFER_LONG_LAG_BYTES_MAX,
+    },
     transport::Address,
 };
 
@@ -184,9 +187,15 @@ impl<S: StateMachine> Inner<S> {
         let id = voters.find(|id| id.node == node && *id != self.id)?;
         let match_index = metrics.replication.as_ref()?.get(&id)?.as_ref()?.index();
         let last_response = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
+        let lag = metrics.last_log_index?.saturating_sub(match_index);
+        let bytes_max = if lag <= PROMOTION_LAG_MAX {
+            TRANSFER_LAG_BYTES_MAX
+        } else {
+            TRANSFER_LONG_LAG_BYTES_MAX
+        };
         let could_win = last_response.elapsed() < LEADER_CONTACT_TIMEOUT
-            && metrics.last_log_index? <= match_index + TRANSFER_LAG_MAX
-            && self.log.bytes_from(match_index + 1) <= TRANSFER_LAG_BYTES_MAX;
+            && lag <= TRANSFER_LAG_MAX
+            && self.log.bytes_from(match_index + 1) <= bytes_max;
         (in_force && could_win).then_some(id)
     }
 

@@ -14,7 +14,7 @@ use crate::{
     codec::{decode, encode},
     group::{ReplicaId, StateMachine},
     ids::{Epoch, GroupId},
-    limits::{APPEND_TIMEOUT, BULK_REQUEST_BYTES, LINK_BYTES_PER_MILLISECOND_MIN},
+    limits::{APPEND_TIMEOUT, BULK_BYTES, LINK_BYTES_PER_MILLISECOND_MIN},
     transport::{Address, Refusal, Request, Transport, TransportError},
 };
 
@@ -74,7 +74,7 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
     /// The time that a request of `bytes` may need on a slow link, behind the requests of other groups. A request that timed
     /// out on its way would be sent again and again.
     fn travel_time(&self, bytes: usize) -> Duration {
-        if bytes < BULK_REQUEST_BYTES {
+        if bytes < BULK_BYTES {
             return Duration::ZERO;
         }
         let queued = self.local.transport.queued_bytes(&self.address);

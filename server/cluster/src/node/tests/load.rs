@@ -91,10 +91,12 @@ async fn entries_of_many_shards_share_a_slow_link() {
 async fn large_responses_cross_a_slow_link() {
     let cluster = cluster(3).await;
     let leader = leader(&cluster);
-    cluster.write(leader, "k", &"v".repeat(3 << 20)).await;
-    let reads = [(); 2].map(|()| cluster.try_read((leader + 1) % 3, "k", 2));
-    for read in join_all(reads).await {
-        assert_eq!(read.map(|found| found.is_some()), Ok(true));
+    for (count, bytes) in [(2, 3 << 20), (120, 50_000)] {
+        cluster.write(leader, "k", &"v".repeat(bytes)).await;
+        let reads = (0..count).map(|_| cluster.try_read((leader + 1) % 3, "k", 2));
+        for read in join_all(reads).await {
+            assert_eq!(read.map(|found| found.is_some()), Ok(true));
+        }
     }
 }
 
