@@ -25,6 +25,8 @@ pub struct Usage {
     pub unfinished: u64,
     /// Whether more requests wait for their turn than a short burst would explain.
     pub has_backlog: bool,
+    /// Whether the node has served requests of these tokens while it was slowing them.
+    pub is_slowed: bool,
 }
 
 /// The load of one node in the latest interval.

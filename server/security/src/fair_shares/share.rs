@@ -175,7 +175,7 @@ impl Share {
 
     /// Like [`Self::take_turn`], for a plain read of one key.
     pub fn take_read_turn(self: &Arc<Self>) -> Option<Turn> {
-        self.enqueue(self.weights().read_work, SMALL_DELAY_MAX)
+        self.enqueue(self.weights().plain_read, SMALL_DELAY_MAX)
     }
 
     fn enqueue(self: &Arc<Self>, work: u64, delay_max: Duration) -> Option<Turn> {
@@ -232,10 +232,12 @@ impl Share {
     /// Returns the usage in the `interval` since the previous call.
     pub fn take_usage(&self, interval: Duration) -> Usage {
         let schedule = self.schedule();
+        let work = self.work.swap(0, Relaxed);
         Usage {
-            rate: self.work.swap(0, Relaxed) as f64 / interval.as_secs_f64(),
+            rate: work as f64 / interval.as_secs_f64(),
             unfinished: self.unfinished.load(Relaxed),
             has_backlog: schedule.delay_of(schedule.back) >= Some(BACKLOG_MIN),
+            is_slowed: work > 0 && self.is_slowed(),
         }
     }
 
@@ -288,9 +290,11 @@ mod tests {
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);
         assert!(!share.take_usage(SECOND).has_backlog);
+        assert!(!share.take_usage(SECOND).is_slowed, "it has served nothing");
         assert_eq!(waits([0, 8192, 0].map(turn)).await, [0, 125, 375]);
         share.charge(1, 8192);
-        assert!(share.take_usage(SECOND).has_backlog);
+        let usage = share.take_usage(SECOND);
+        assert!(usage.has_backlog && usage.is_slowed);
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 3_375]);
         assert_eq!(share.delayed_requests(), 4);
         for large in [Some(256 * 1024), None] {
@@ -308,7 +312,7 @@ mod tests {
         let expected = Usage {
             rate: 2.0 * (3.0 * 8192.0 + 600.0),
             unfinished: 8192,
-            has_backlog: false,
+            ..Usage::default()
         };
         assert_eq!(share.take_usage(SECOND / 2), expected);
     }

@@ -119,3 +119,34 @@ async fn weights_depend_on_the_kind_of_server() {
     let reports = Mutex::default();
     assert_eq!(work(Some(&Exchange(0, &reports))), [0.5, 9.0, 130.0, 1.0]);
 }
+
+/// Each node is first misled into slowing its own token. Both tokens then use all that their paces allow.
+#[test]
+fn tokens_do_not_yield_to_each_other_at_different_nodes() {
+    let usage = |rate, is_slowed| Usage {
+        rate,
+        is_slowed,
+        unfinished: 0,
+        has_backlog: is_slowed,
+    };
+    // The nodes are mirror images, so one balancer stands for both.
+    let mut node = Balancer::new(2);
+    let mut decide = |own, of_peer| {
+        let totals = [
+            TotalUsage::new(own, []),
+            TotalUsage::new(Usage::default(), [of_peer]),
+        ];
+        node.decide(totals.into_iter(), CpuLoad::Saturated);
+        node.paces().next().flatten()
+    };
+    let mut pace = None;
+    for _ in 0..3 {
+        pace = decide(usage(600.0, false), usage(400.0, false));
+    }
+    assert!(pace.is_some());
+    for _ in 0..100 {
+        let both = usage(pace.unwrap_or(500.0), pace.is_some());
+        pace = decide(both, both);
+    }
+    assert_eq!(pace, None);
+}

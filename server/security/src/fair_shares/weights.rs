@@ -15,7 +15,7 @@ pub(super) const LARGE_BODY_BYTES: u64 = 256 * 1024;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Weights {
     /// The work of a plain read of one key.
-    pub(super) read_work: u64,
+    pub(super) plain_read: u64,
     /// The bytes that make one unit, among the first [`LARGE_BODY_BYTES`] of a body.
     first_bytes_per_work: u64,
     /// The time in a handler that makes one unit.
@@ -25,14 +25,14 @@ pub(super) struct Weights {
 impl Weights {
     /// A single server sends a body to no replica, so a body of moderate size is cheap.
     pub(super) const SINGLE_SERVER: Self = Self {
-        read_work: REQUEST_WORK,
+        plain_read: REQUEST_WORK,
         first_bytes_per_work: 4,
         nanos_per_work: 2,
     };
 
     /// Replication makes a small write about three times as expensive. Reads and the time in a handler weigh less beside it.
     pub(super) const CLUSTER: Self = Self {
-        read_work: REQUEST_WORK / 2,
+        plain_read: REQUEST_WORK / 2,
         first_bytes_per_work: 1,
         nanos_per_work: 6,
     };

@@ -8,6 +8,8 @@
 //! counts as saturated while other shares wait beside much unfinished work of its busiest share.
 //!
 //! In a cluster, all rates and paces are totals of all nodes. Only [`Balancer::paces`] returns the part of this node.
+//! The nodes decide independently, and may disagree. Two shares must not yield to each other at different nodes, since
+//! both paces would keep falling.
 
 use trandb_database::usage::{CpuLoad, Usage};
 
@@ -62,6 +64,7 @@ pub(super) struct TotalUsage {
     /// The part of the rate that other nodes have served, and the number of those nodes.
     peer_rate: f64,
     peers: f64,
+    is_slowed_by_peer: bool,
 }
 
 impl TotalUsage {
@@ -70,6 +73,7 @@ impl TotalUsage {
             sum: own,
             peer_rate: 0.0,
             peers: 0.0,
+            is_slowed_by_peer: false,
         };
         for usage in of_peers {
             total.sum.rate += usage.rate;
@@ -77,6 +81,7 @@ impl TotalUsage {
             total.sum.has_backlog |= usage.has_backlog;
             total.peer_rate += usage.rate;
             total.peers += 1.0;
+            total.is_slowed_by_peer |= usage.is_slowed;
         }
         total
     }
@@ -91,6 +96,7 @@ struct Account {
     /// As in [`TotalUsage`]. The rate is smoothed.
     peer_rate: f64,
     peers: f64,
+    is_slowed_by_peer: bool,
     /// The intervals since it became active.
     intervals: f64,
     /// The remaining intervals in each state.
@@ -123,6 +129,10 @@ impl Account {
         self.active_for > 0 && self.slowing.is_none()
     }
 
+    fn runs_freely_everywhere(&self) -> bool {
+        self.runs_freely() && !self.is_slowed_by_peer
+    }
+
     /// A lower rate may mean that it is starved now, and a higher rate that it has more to do.
     fn is_content(&self) -> bool {
         let unchanged = self.content_rate / UNCHANGED..self.content_rate * UNCHANGED;
@@ -146,6 +156,7 @@ impl Account {
         self.rate += weight * (usage.rate - self.rate);
         self.peer_rate += weight * (total.peer_rate - self.peer_rate);
         self.peers = total.peers;
+        self.is_slowed_by_peer = total.is_slowed_by_peer;
         self.latest = usage;
         self.active_for = if usage.rate > 0.0 {
             MEMORY_INTERVALS
@@ -276,7 +287,7 @@ impl Balancer {
     /// Releases all shares if nobody would gain from a delay. Otherwise releases each share that stays below its pace,
     /// and the shares that were slowed after it, since their paces date from the time of its load.
     fn release_needless(&mut self) {
-        let has_free_share = self.accounts.iter().any(Account::runs_freely);
+        let has_free_share = self.accounts.iter().any(Account::runs_freely_everywhere);
         let slowings = self.accounts.iter().filter_map(|account| account.slowing);
         let needless =
             slowings.filter(|slowing| !has_free_share || slowing.unused_for >= MEMORY_INTERVALS);
@@ -310,7 +321,7 @@ impl Balancer {
             let (account, blocks) = (&self.accounts[index], blocker == Some(index));
             let may_starve_others = blocks || (!is_any_slowed && account.spared_for == 0);
             let would_gain = |other: &Account| {
-                other.runs_freely()
+                other.runs_freely_everywhere()
                     && (blocks || !other.is_content())
                     && other.intervals >= SETTLING_INTERVALS
                     && UNEVEN * other.rate < account.rate
@@ -333,6 +344,7 @@ impl Balancer {
         let (mut even_pace, mut others) = (0.0_f64, 0.0);
         for other in &self.accounts {
             even_pace = even_pace.max(match other.slowing {
+                None if other.is_slowed_by_peer => other.rate,
                 None => DELAYED_EFFICIENCY * other.rate,
                 // The smoothed rate lags behind a pace that falls.
                 Some(later) if later.age < slowing.age => {

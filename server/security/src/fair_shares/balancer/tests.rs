@@ -87,6 +87,7 @@ fn slowed_intervals<const N: usize>(has_backlog: bool, steps: [(u32, [f64; 2]); 
                 rate,
                 unfinished: 0,
                 has_backlog,
+                is_slowed: false,
             })
         });
         let is_slowed = |_: &u32| {
@@ -171,7 +172,7 @@ fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
             let usage = |(rate, unfinished)| Usage {
                 rate,
                 unfinished,
-                has_backlog: false,
+                ..Usage::default()
             };
             balancer.decide(
                 [1_000.0, 1.0]
