@@ -74,7 +74,7 @@ async fn transaction_is_charged_for_its_operations() {
     let usage = client.share().expect("two names").take_usage(SECOND);
     let requests = usage.rate / 8192.0;
     assert!(
-        (26.5..28.0).contains(&requests) && usage.unfinished == 0,
+        (26.1..26.5).contains(&requests) && usage.unfinished == 0,
         "{usage:?}"
     );
 }
