@@ -399,6 +399,34 @@ mod tests {
         assert_eq!(*script.times.lock().expect("no panic"), expected);
     }
 
+    /// A link of 1 MiB/s, for which 16 MiB of other groups are waiting.
+    struct BusyLink;
+
+    impl Transport for BusyLink {
+        async fn call(
+            &self,
+            _: &Address,
+            _: Request,
+            deadline: Instant,
+        ) -> Result<Bytes, TransportError> {
+            let arrival = timeout_at(deadline, sleep(Duration::from_secs(17))).await;
+            arrival.map_err(|_| TransportError::TimedOut { sent: true })?;
+            Ok(Bytes::new())
+        }
+
+        fn queued_bytes(&self, _: &Address) -> usize {
+            16 << 20
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_bulk_waits_for_the_queue_of_its_link() {
+        let peer = client(Log::new(usize::MAX, usize::MAX), BusyLink);
+        let send = |bytes| peer.call_raw(vec![0; bytes].into(), Duration::from_secs(1));
+        assert!(send(1 << 20).await.is_ok());
+        assert!(send(100).await.is_err());
+    }
+
     fn exchanges() -> impl Strategy<Value = Exchange> {
         let kind = prop_oneof![
             6 => Just(EntryKind::Write),

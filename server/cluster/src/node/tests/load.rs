@@ -6,10 +6,9 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_database::usage::{CpuLoad, UsageExchange as _, UsageReport};
-use trandb_engine::ShardId;
 
 use super::{
-    cluster::{Cluster, SHARD, after, put, within},
+    cluster::{SHARD, after, put, within},
     elections::{cluster, leader},
 };
 use crate::{
@@ -62,29 +61,6 @@ async fn large_entry_crosses_a_slow_link() {
     let router = cluster.router(leader(&cluster));
     let reply = router.execute(SHARD, &large, after(5)).await;
     assert!(reply.is_ok(), "{reply:?}");
-}
-
-/// Each link needs three seconds for the entries of the shards that its sender leads.
-#[tokio::test(start_paused = true)]
-async fn entries_of_many_shards_share_a_slow_link() {
-    let cluster = Cluster::new(3).with_shards(42, 3).run().await;
-    let large = put("k", &"v".repeat(900 << 10));
-    let write = async |shard| {
-        let leads = |at: &usize| {
-            cluster
-                .router(*at)
-                .groups
-                .replica(shard)
-                .is_some_and(|it| it.is_leader())
-        };
-        let leader = (0..3).find(leads).expect("a leader");
-        cluster
-            .router(leader)
-            .execute(shard, &large, after(12))
-            .await
-    };
-    let replies = join_all((0..42).map(ShardId).map(write)).await;
-    assert!(replies.iter().all(Result::is_ok), "{replies:?}");
 }
 
 #[tokio::test(start_paused = true)]
