@@ -45,7 +45,9 @@ export class Client extends Writer {
       cleanups: new Set()
     };
     this.#committer = committer;
-    this.#staleSender = new Sender(settings, sender.transport);
+    this.#staleSender = new Sender(settings, sender.transport, {
+      rotates: false
+    });
   }
   /**
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs

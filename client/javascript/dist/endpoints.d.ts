@@ -2,7 +2,8 @@
 /** Spreads calls over the endpoints in turn, and avoids those that have just failed. */
 export declare class Endpoints {
     #private;
-    constructor(all: readonly string[]);
+    /** Without `rotates`, calls stay with one endpoint until it fails. */
+    constructor(all: readonly string[], rotates: boolean);
     /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */
     choose(tried: readonly string[]): string;
     avoid(endpoint: string): void;

@@ -4,19 +4,25 @@ import { now } from "./time.js";
 /** Spreads calls over the endpoints in turn, and avoids those that have just failed. */ export class Endpoints {
   #all;
   #avoidedUntil = new Map();
-  #last = -1;
-  constructor(all){
+  #rotates;
+  #next = 0;
+  /** Without `rotates`, calls stay with one endpoint until it fails. */ constructor(all, rotates){
     this.#all = all;
+    this.#rotates = rotates;
   }
   /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */ choose(tried) {
     let fallback;
-    for(let step = 1; step <= this.#all.length; step++){
-      const index = (this.#last + step) % this.#all.length;
+    for(let step = 0; step < this.#all.length; step++){
+      const index = (this.#next + step) % this.#all.length;
       if (tried.includes(this.#all[index])) continue;
-      if (this.#admits(this.#all[index])) return this.#all[this.#last = index];
+      if (this.#admits(this.#all[index])) return this.#take(index);
       fallback ??= index;
     }
-    return this.#all[this.#last = fallback];
+    return this.#take(fallback);
+  }
+  #take(index) {
+    this.#next = this.#rotates ? index + 1 : index;
+    return this.#all[index];
   }
   avoid(endpoint) {
     this.#avoidedUntil.set(endpoint, now() + AVOIDED_MS);

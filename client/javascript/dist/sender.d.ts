@@ -36,7 +36,9 @@ export declare class Sender {
     readonly settings: Settings;
     readonly transport: Transport;
     readonly endpoints: Endpoints;
-    constructor(settings: Settings, transport: Transport);
+    constructor(settings: Settings, transport: Transport, { rotates }?: {
+        rotates?: boolean | undefined;
+    });
     /** Sends a call whose failure leaves nothing in doubt, such as a read. */
     send<T>(call: Call<T>): Promise<T>;
     /** Runs `work` once fewer than `concurrency` calls are in progress. */

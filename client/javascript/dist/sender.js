@@ -21,11 +21,11 @@ const RETRY_AFTER_MS_MAX = 5000;
   #calls = 0;
   #isClosed = false;
   #onIdle = ()=>{};
-  constructor(settings, transport){
+  constructor(settings, transport, { rotates = true } = {}){
     this.settings = settings;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
-    this.endpoints = new Endpoints(settings.endpoints);
+    this.endpoints = new Endpoints(settings.endpoints, rotates);
   }
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */ send(call) {
     return this.admit(call, async ()=>{

@@ -41,7 +41,7 @@ export class Client extends Writer {
     super(sender, committer);
     this.#context = { client: this, sender, closing: this.#closing.signal, cleanups: new Set() };
     this.#committer = committer;
-    this.#staleSender = new Sender(settings, sender.transport);
+    this.#staleSender = new Sender(settings, sender.transport, { rotates: false });
   }
 
   /**

@@ -7,22 +7,30 @@ const AVOIDED_MS = 30_000;
 export class Endpoints {
   readonly #all: readonly string[];
   readonly #avoidedUntil = new Map<string, number>();
-  #last = -1;
+  readonly #rotates: boolean;
+  #next = 0;
 
-  constructor(all: readonly string[]) {
+  /** Without `rotates`, calls stay with one endpoint until it fails. */
+  constructor(all: readonly string[], rotates: boolean) {
     this.#all = all;
+    this.#rotates = rotates;
   }
 
   /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */
   choose(tried: readonly string[]): string {
     let fallback: number | undefined;
-    for (let step = 1; step <= this.#all.length; step++) {
-      const index = (this.#last + step) % this.#all.length;
+    for (let step = 0; step < this.#all.length; step++) {
+      const index = (this.#next + step) % this.#all.length;
       if (tried.includes(this.#all[index])) continue;
-      if (this.#admits(this.#all[index])) return this.#all[this.#last = index];
+      if (this.#admits(this.#all[index])) return this.#take(index);
       fallback ??= index;
     }
-    return this.#all[this.#last = fallback!];
+    return this.#take(fallback!);
+  }
+
+  #take(index: number): string {
+    this.#next = this.#rotates ? index + 1 : index;
+    return this.#all[index];
   }
 
   avoid(endpoint: string): void {

@@ -52,11 +52,11 @@ export class Sender {
   #isClosed = false;
   #onIdle = () => {};
 
-  constructor(settings: Settings, transport: Transport) {
+  constructor(settings: Settings, transport: Transport, { rotates = true } = {}) {
     this.settings = settings;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
-    this.endpoints = new Endpoints(settings.endpoints);
+    this.endpoints = new Endpoints(settings.endpoints, rotates);
   }
 
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */

@@ -92,6 +92,15 @@ test("a read moves on without a delay", async (t) => {
   }
 });
 
+test("reads stay with the first node that answers", async (t) => {
+  const [client, urls] = mock(t, ({ hostname }) => {
+    if (hostname === "a.invalid") throw new TypeError("the connection broke");
+    return missing("0");
+  });
+  for (let read = 0; read < 3; read++) await client.stale().get("k");
+  assert.equal(urls.map(({ hostname }) => hostname[0]).join(""), "abbb");
+});
+
 test("a read does not queue behind ordinary calls", { timeout: PATIENCE_MS }, async (t) => {
   let release;
   const held = new Promise((resolve) => release = resolve);

@@ -84,6 +84,14 @@ def test_a_read_moves_on_without_a_delay(name, reason):
         assert getattr(db.stale(1), name)("k").age == 0.007
 
 
+def test_reads_stay_with_the_first_node_that_answers():
+    network = mock(lambda request: request.url.host != "a.invalid" and missing("0"))
+    with trandb.Client(NODES, transport=network) as db:
+        for _ in range(3):
+            db.stale().get("k")
+    assert "".join(request.url.host[0] for request in network.requests) == "abbb"
+
+
 @pytest.mark.anyio
 async def test_a_read_does_not_queue_behind_ordinary_calls():
     is_waiting, has_majority = asyncio.Event(), asyncio.Event()

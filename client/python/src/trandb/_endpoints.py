@@ -65,8 +65,10 @@ class _Outage:
 class Balancer:
     """Takes the endpoints in turn, and avoids a failed one for a growing time. A race of threads only skews turns."""
 
-    def __init__(self, endpoints: Sequence[Endpoint]) -> None:
+    def __init__(self, endpoints: Sequence[Endpoint], *, rotates: bool = True) -> None:
+        """Without `rotates`, calls stay with one endpoint until it fails."""
         self._endpoints = list(endpoints)
+        self._step = int(rotates)
         self._turn = 0
         self._outages: dict[Endpoint, _Outage] = {}
 
@@ -80,7 +82,7 @@ class Balancer:
 
     def pick(self, tried: Container[Endpoint]) -> Endpoint:
         endpoint = self.peek(tried)
-        self._turn = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
+        self._turn = (self._endpoints.index(endpoint) + self._step) % len(self._endpoints)
         # Only one request finds out whether the endpoint is back.
         if outage := self._outages.get(endpoint):
             outage.seconds = min(2 * outage.seconds, _AVOID_SECONDS_MAX)

@@ -55,7 +55,7 @@ class Sender:
     def __init__(self, settings: Settings, new_runtime: Callable[[], Runtime]) -> None:
         self.settings, self.new_runtime = settings, new_runtime
         self.balancer = Balancer(settings.endpoints)
-        self._stale_balancer = Balancer(settings.endpoints)
+        self._stale_balancer = Balancer(settings.endpoints, rotates=False)
         """A node without a majority serves stale reads, while other calls avoid it."""
         self.is_closed = False
         self._slash_guard = SlashGuard()
