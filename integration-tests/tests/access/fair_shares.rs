@@ -1,15 +1,20 @@
 //! The requests that a slowed token has to wait for. `just bench access` measures who is slowed.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, num::NonZeroU16, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
-use trandb_http::{RequestBody, upload::IncomingBody};
+use tokio::{
+    io::{AsyncWriteExt as _, duplex},
+    time::{Instant, sleep},
+};
+use trandb_http::{RequestBody, connection, upload::IncomingBody};
+use trandb_local::{LocalShards, MemoryBudget, persistence::open_directory};
 use trandb_security::{Principal, Unfinished};
+use trandb_storage::{DataDir, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 use super::{
     secrets::token,
@@ -103,4 +108,45 @@ async fn body_holds_up_others_only_once_it_has_arrived() {
         unfinished_while_reading(Full::new(Bytes::from("one"))).await,
         [3, 3, 3]
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_is_unfinished_until_its_sync() {
+    let (_secrets, access) = with_tokens(&json!({"app": {"admin": true}, "other": {}}), "");
+    let bearer = format!("Bearer {}", token("app"));
+    let principal = access.identify(Some(&bearer.parse().unwrap()));
+    let unfinished = || principal.share().unwrap().take_usage(SECOND).unfinished;
+    let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).unwrap();
+    let options = JournalOptions {
+        segment_bytes: 4_096,
+        driver: JournalDriver::Owner,
+        ..JournalOptions::default()
+    };
+    let opened = open_directory(&directory, options, NonZeroU16::MIN, 1, |_| 0).unwrap();
+    let journal = Arc::clone(opened.log().journal());
+    journal.step().unwrap();
+    let (shards, _) = LocalShards::with_log(opened, Arc::new(MemoryBudget::new(1 << 20)));
+    let Service(app) = Service::over(shards, &access);
+    for fast_path in [false, true] {
+        let settings = connection::Settings {
+            connections_max: 1,
+            allowed_hosts: Vec::new(),
+            header_timeout: SECOND,
+            write_timeout: SECOND,
+            drain_delay: SECOND,
+            drain_timeout: SECOND,
+            fast_path,
+        };
+        let ((mut client, server), app) = (duplex(4_096), app.clone());
+        tokio::spawn(async move { connection::serve_stream(server, app, &settings).await });
+        let put = format!(
+            "PUT /keys/k HTTP/1.1\r\nhost: h\r\nauthorization: {bearer}\r\ncontent-length: 3\r\n\r\none"
+        );
+        client.write_all(put.as_bytes()).await.unwrap();
+        sleep(SECOND / 10).await;
+        assert_eq!(unfinished(), 3, "fast path: {fast_path}");
+        journal.step().unwrap();
+        sleep(SECOND / 10).await;
+        assert_eq!(unfinished(), 0, "fast path: {fast_path}");
+    }
 }

@@ -41,6 +41,10 @@ pub(super) struct Service(pub(super) App<LocalShards>);
 impl Service {
     pub(super) fn new(access: &AccessControl) -> Self {
         let shards = LocalShards::new(NonZeroU16::MIN, 1, Arc::new(MemoryBudget::new(1 << 30)));
+        Self::over(shards, access)
+    }
+
+    pub(super) fn over(shards: LocalShards, access: &AccessControl) -> Self {
         let settings = Settings {
             limits: Limits::new(1 << 30, 1 << 24, 16),
             body_timeout: 10 * SECOND,

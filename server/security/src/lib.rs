@@ -86,9 +86,9 @@ impl AccessControl {
     }
 
     /// Keeps the shares of the tokens fair, until the future is dropped. Returns at once on a server without tokens.
-    pub async fn balance_shares(self, cluster: Option<&dyn UsageExchange>) {
+    pub async fn balance_shares(self, cluster: Option<&dyn UsageExchange>, has_disk: bool) {
         if let Some(tokens) = self.tokens {
-            fair_shares::balance(|| Arc::clone(&tokens.get().shares), cluster).await;
+            fair_shares::balance(|| Arc::clone(&tokens.get().shares), cluster, has_disk).await;
         }
     }
 

@@ -54,11 +54,12 @@ pub(super) async fn serve_database<S: Shards>(
     app.describe_process(config.process_info());
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
+    let has_disk = config.data.data_dir.is_some();
     let (access, balanced) = (layers.access.clone(), app.clone());
     tasks.spawn(async move {
         let cluster = balanced.database().shards().cluster_admin();
         access
-            .balance_shares(cluster.map(ClusterAdmin::usage_exchange))
+            .balance_shares(cluster.map(ClusterAdmin::usage_exchange), has_disk)
             .await;
     });
     let mut signals = TerminationSignals::new()?;

@@ -8,8 +8,12 @@ use trandb_database::usage::CpuLoad;
 /// The share of their time from which threads or cores count as saturated.
 const SATURATED: f64 = 0.85;
 
-/// The share of their time below which the workers count as idle, however busy other processes keep the machine.
-const IDLE: f64 = 0.25;
+/// The use of one core from which the workers compete with other processes for busy cores.
+const COMPETING_CORES: f64 = 0.25;
+
+/// The use of one core below which the workers count as idle. It does not depend on their number, because a full log or
+/// disk keeps only one of them busy, and only for part of its time.
+const IDLE_CORES: f64 = 0.1;
 
 /// The CPU time that has been used up to some moment.
 #[derive(Debug, Clone, Copy)]
@@ -59,10 +63,11 @@ impl CpuSample {
         let has_busy_cores = self.cores.zip(earlier.cores).is_some_and(|(now, then)| {
             now.idle - then.idle < (1.0 - SATURATED) * (now.total - then.total)
         });
-        match busy_workers / f64::from(self.workers) {
-            ..IDLE => CpuLoad::Idle,
-            IDLE..SATURATED if !has_busy_cores => CpuLoad::Busy,
-            _ => CpuLoad::Saturated,
+        match busy_workers {
+            ..IDLE_CORES => CpuLoad::Idle,
+            COMPETING_CORES.. if has_busy_cores => CpuLoad::Saturated,
+            busy if busy >= SATURATED * f64::from(self.workers) => CpuLoad::Saturated,
+            _ => CpuLoad::Busy,
         }
     }
 }
@@ -128,8 +133,10 @@ mod tests {
         for (busy_ms, idle, load) in [
             (190, 10.0, CpuLoad::Saturated),
             (150, 10.0, CpuLoad::Busy),
-            (60, 1.0, CpuLoad::Saturated),
-            (40, 0.0, CpuLoad::Idle),
+            (30, 1.0, CpuLoad::Saturated),
+            (20, 0.0, CpuLoad::Busy),
+            (11, 10.0, CpuLoad::Busy),
+            (9, 0.0, CpuLoad::Idle),
         ] {
             let end = CpuSample {
                 at: start.at + Duration::from_millis(100),

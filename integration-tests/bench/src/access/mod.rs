@@ -15,6 +15,7 @@ use crate::{
     cluster::nodes::Nodes,
     compare::{Comparison, Ratio, Settings, Side, evaluate, measure_window},
     load::{self, Load},
+    process::Directory,
     process::sleep,
     protocol::{Codec, Protocol},
     report::Report,
@@ -54,6 +55,8 @@ impl Subject {
 enum Setup {
     /// With TLS.
     OneServer,
+    /// Without TLS, and with a data directory in the system's folder for temporary files.
+    OnDisk,
     /// Without TLS. Both the abusers and the measured clients connect to all nodes.
     ThreeNodes,
     /// Without TLS. The abusers connect to one node, and the measured clients to the other two.
@@ -83,7 +86,7 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
             .measure_under(&abuse, Setup::OneServer)
             .context(abuse.name)?;
         if abuse.goal == FAIR_SHARE {
-            for setup in [Setup::ThreeNodes, Setup::SeparateNodes] {
+            for setup in [Setup::OnDisk, Setup::ThreeNodes, Setup::SeparateNodes] {
                 bench.measure_under(&abuse, setup).context(abuse.name)?;
             }
         }
@@ -183,6 +186,7 @@ impl Bench<'_> {
         } = &*self;
         let name = match setup {
             Setup::OneServer => format!("abuse: {}", abuse.name),
+            Setup::OnDisk => format!("abuse of a disk: {}", abuse.name),
             Setup::ThreeNodes => format!("abuse of three nodes: {}", abuse.name),
             Setup::SeparateNodes => format!("abuse of another node: {}", abuse.name),
         };
@@ -192,7 +196,12 @@ impl Bench<'_> {
         let limit = format!("{MEMORY_LIMIT_MIB}MiB");
         let flags = ["--tokens", &credentials.tokens, "--memory-limit", &limit];
         let codec = credentials::codec_with_token(settings.value_size);
+        let directory = Directory::new(&std::env::temp_dir())?;
         let mut subject = match setup {
+            Setup::OnDisk => {
+                let data_dir = format!("--data-dir={}", directory.path().display());
+                self.start(&[&flags[..], &[&data_dir]].concat(), codec)?
+            }
             Setup::OneServer => self.start(
                 &[credentials.tls_flags(), flags].concat(),
                 credentials.encrypt(codec),
@@ -203,7 +212,9 @@ impl Bench<'_> {
         };
         let abused = match setup {
             Setup::SeparateNodes => vec![subject.server.take_first_address()],
-            Setup::OneServer | Setup::ThreeNodes => subject.server.addresses().to_vec(),
+            Setup::OneServer | Setup::OnDisk | Setup::ThreeNodes => {
+                subject.server.addresses().to_vec()
+            }
         };
         let side = subject.side(settings.load(
             Mix {

@@ -19,8 +19,11 @@ use tokio::{runtime::Handle, time::sleep};
 use trandb_database::usage::{CpuLoad, Usage, UsageExchange, UsageReport};
 use trandb_telemetry::saturation::CpuSample;
 
-use self::balancer::{Balancer, TotalUsage};
 pub use self::share::{Share, Turn, Unfinished};
+use self::{
+    balancer::{Balancer, TotalUsage},
+    weights::Weights,
+};
 
 /// The time between two decisions.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -32,10 +35,14 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) type Shares = Arc<[Arc<Share>]>;
 
 /// Balances the shares that `current` returns, until the future is dropped. A reload of the tokens starts anew.
-pub(crate) async fn balance(current: impl Fn() -> Shares, cluster: Option<&dyn UsageExchange>) {
+pub(crate) async fn balance(
+    current: impl Fn() -> Shares,
+    cluster: Option<&dyn UsageExchange>,
+    has_disk: bool,
+) {
     let runtime = Handle::current().metrics();
     loop {
-        let mut controller = Controller::new(current(), cluster);
+        let mut controller = Controller::new(current(), cluster, has_disk);
         let mut earlier = CpuSample::take(&runtime);
         while Arc::ptr_eq(&controller.shares, &current()) {
             sleep(controller.interval()).await;
@@ -56,11 +63,9 @@ struct Controller<'a> {
 }
 
 impl<'a> Controller<'a> {
-    fn new(shares: Shares, cluster: Option<&'a dyn UsageExchange>) -> Self {
-        if cluster.is_some() {
-            for share in &*shares {
-                share.use_cluster_weights();
-            }
+    fn new(shares: Shares, cluster: Option<&'a dyn UsageExchange>, has_disk: bool) -> Self {
+        for share in &*shares {
+            share.set_weights(Weights::new(cluster.is_some(), has_disk));
         }
         Self {
             balancer: Balancer::new(shares.len()),

@@ -33,7 +33,7 @@ const RECHECK_AFTER: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Share {
     name: String,
-    /// Unset on a single server.
+    /// Unset until the balancing begins.
     weights: OnceLock<Weights>,
     /// The work since the balancer's last decision.
     work: AtomicU64,
@@ -145,8 +145,8 @@ impl Share {
         &self.name
     }
 
-    pub(super) fn use_cluster_weights(&self) {
-        self.weights.get_or_init(|| Weights::CLUSTER);
+    pub(super) fn set_weights(&self, weights: Weights) {
+        self.weights.get_or_init(|| weights);
     }
 
     fn weights(&self) -> Weights {
@@ -169,7 +169,7 @@ impl Share {
             Some(..LARGE_BODY_BYTES) => SMALL_DELAY_MAX,
             _ => DELAY_MAX,
         };
-        let body_work = self.weights().of_body(bytes.unwrap_or(0));
+        let body_work = self.weights().of_request_body(bytes.unwrap_or(0));
         self.enqueue(REQUEST_WORK + body_work, delay_max)
     }
 
@@ -285,7 +285,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slowed_requests_take_turns_by_their_size() {
         let share = Arc::new(Share::new("app"));
-        share.use_cluster_weights();
+        share.set_weights(Weights::CLUSTER);
         let turn = |bytes| share.take_turn(Some(bytes));
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);

@@ -44,7 +44,7 @@ async fn percentages(connections: [[usize; 3]; 2]) -> [u32; 2] {
     let exchanges = [0, 1, 2].map(|node| Exchange(node, &reports));
     let mut nodes = exchanges.each_ref().map(|exchange| {
         let shares = ["flood", "app"].map(|name| Arc::new(Share::new(name)));
-        Controller::new(shares.into(), Some(exchange))
+        Controller::new(shares.into(), Some(exchange), false)
     });
     let (leader, mut clients) = (Arc::new(Semaphore::new(1)), JoinSet::new());
     let served = [0, 1].map(|token| {
@@ -87,7 +87,7 @@ async fn shares_are_fair_whichever_nodes_the_tokens_use() {
 async fn controller_leaves_no_pace_and_no_report_behind() {
     let (reports, share) = (Mutex::default(), Arc::new(Share::new("app")));
     let exchange = Exchange(0, &reports);
-    let mut controller = Controller::new([Arc::clone(&share)].into(), Some(&exchange));
+    let mut controller = Controller::new([Arc::clone(&share)].into(), Some(&exchange), false);
     assert_eq!(controller.interval(), IDLE_INTERVAL);
     share.charge(1, 0);
     controller.step(INTERVAL, CpuLoad::Saturated);
@@ -100,9 +100,9 @@ async fn controller_leaves_no_pace_and_no_report_behind() {
 
 #[tokio::test]
 async fn weights_depend_on_the_kind_of_server() {
-    let work = |cluster: Option<&dyn UsageExchange>| {
+    let work = |cluster: Option<&dyn UsageExchange>, has_disk| {
         let share = Arc::new(Share::new("app"));
-        let _controller = Controller::new([Arc::clone(&share)].into(), cluster);
+        let _controller = Controller::new([Arc::clone(&share)].into(), cluster, has_disk);
         let charges: [&dyn Fn(); 4] = [
             &|| drop(share.take_read_turn()),
             &|| drop(share.take_turn(Some(64 << 10))),
@@ -115,9 +115,13 @@ async fn weights_depend_on_the_kind_of_server() {
         });
         requests.to_vec()
     };
-    assert_eq!(work(None), [1.0, 3.0, 106.0, 3.0]);
+    assert_eq!(work(None, false), [1.0, 3.0, 106.0, 3.0]);
+    assert_eq!(work(None, true), [1.0, 9.0, 106.0, 3.0]);
     let reports = Mutex::default();
-    assert_eq!(work(Some(&Exchange(0, &reports))), [0.5, 9.0, 130.0, 1.0]);
+    assert_eq!(
+        work(Some(&Exchange(0, &reports)), false),
+        [0.5, 9.0, 130.0, 1.0]
+    );
 }
 
 /// Each node is first misled into slowing its own token. Both tokens then use all that their paces allow.

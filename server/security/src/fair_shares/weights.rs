@@ -11,6 +11,9 @@ pub(super) const OPERATION_WORK: u64 = REQUEST_WORK / 4;
 /// The size from which a body counts as large.
 pub(super) const LARGE_BODY_BYTES: u64 = 256 * 1024;
 
+/// The factor by which a data directory raises the work of a request's body. Other writes wait while its bytes are synced.
+const DISK_FACTOR: u64 = 4;
+
 /// The costs that depend on the kind of server, relative to a small write.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Weights {
@@ -20,6 +23,8 @@ pub(super) struct Weights {
     first_bytes_per_work: u64,
     /// The time in a handler that makes one unit.
     nanos_per_work: u128,
+    /// The work of a request's body, as a multiple of that of a response's body.
+    request_body_factor: u64,
 }
 
 impl Weights {
@@ -28,6 +33,7 @@ impl Weights {
         plain_read: REQUEST_WORK,
         first_bytes_per_work: 4,
         nanos_per_work: 2,
+        request_body_factor: 1,
     };
 
     /// Replication makes a small write about three times as expensive. Reads and the time in a handler weigh less beside it.
@@ -35,7 +41,24 @@ impl Weights {
         plain_read: REQUEST_WORK / 2,
         first_bytes_per_work: 1,
         nanos_per_work: 6,
+        request_body_factor: 1,
     };
+
+    pub(super) fn new(is_cluster: bool, has_disk: bool) -> Self {
+        let mut weights = if is_cluster {
+            Self::CLUSTER
+        } else {
+            Self::SINGLE_SERVER
+        };
+        if has_disk {
+            weights.request_body_factor = DISK_FACTOR;
+        }
+        weights
+    }
+
+    pub(super) fn of_request_body(self, bytes: u64) -> u64 {
+        self.request_body_factor * self.of_body(bytes)
+    }
 
     pub(super) fn of_body(self, bytes: u64) -> u64 {
         let first = bytes.min(LARGE_BODY_BYTES);

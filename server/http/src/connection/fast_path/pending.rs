@@ -141,6 +141,11 @@ impl PendingResponse {
         }
     }
 
+    /// Tells `share` that a request with a body of `bytes` is waiting, until its result is ready.
+    pub(super) fn count_as_unfinished(&mut self, share: &Arc<Share>, bytes: u64) {
+        self.unfinished = Some(share.begin(bytes));
+    }
+
     /// Charges a request with a body of `bytes` to `share`, and lets it wait for its turn. It must not have been polled yet.
     pub(super) fn in_share(mut self, share: &Arc<Share>, bytes: u64) -> Self {
         let turn = if self.labels == RequestLabels::GET_KEY {
@@ -149,7 +154,7 @@ impl PendingResponse {
             share.take_turn(Some(bytes))
         };
         let Some(turn) = turn else {
-            self.unfinished = Some(share.begin(bytes));
+            self.count_as_unfinished(share, bytes);
             return self;
         };
         if let State::Waiting(request) = self.state {

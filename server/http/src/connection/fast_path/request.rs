@@ -287,9 +287,12 @@ impl SimpleRequest<'_> {
         }
         let (share, responses_end) = (tokens.share(), output.len());
         let handled = if S::Shards::HAS_TRY_OPS && !share.is_some_and(|share| share.is_slowed()) {
-            let handled = self.try_respond(app, key, connection, output);
-            if let (Some(share), Some(_)) = (share, &handled) {
+            let mut handled = self.try_respond(app, key, connection, output);
+            if let (Some(share), Some(handled)) = (share, &mut handled) {
                 share.charge(1, self.body_bytes() + (output.len() - responses_end) as u64);
+                if let Handled::Pending(pending) = handled {
+                    pending.count_as_unfinished(share, self.body_bytes());
+                }
             }
             handled
         } else {
