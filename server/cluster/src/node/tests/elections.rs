@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{advance, sleep};
 
 use super::cluster::{Cluster, SHARD, put, throughout, within};
 use crate::{group::Role, node::RequestError};
@@ -39,6 +39,9 @@ async fn stall_below_the_election_timeout_deposes_nobody() {
         sleep(Duration::from_millis(530)).await;
         cluster.network.heal();
         sleep(Duration::from_millis(1_480)).await;
+        // After a stall of the network, the delayed heartbeats arrive. During a stall of the machine, none are sent.
+        advance(Duration::from_millis(530)).await;
+        sleep(Duration::from_millis(1_470)).await;
         assert_eq!(role_and_term(&cluster, leader), before);
     }
 }
