@@ -321,6 +321,10 @@ impl ClusterAdmin for ReplicatedShards {
         &self.node
     }
 
+    fn ended_nodes(&self) -> usize {
+        self.node.ended_nodes()
+    }
+
     fn report(&self) -> ClusterOverview {
         let Some(status) = self.node.status() else {
             let joining = ClusterStatus {

@@ -79,6 +79,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// Returns this node's access to the usage reports of the cluster.
     fn usage_exchange(&self) -> &dyn UsageExchange;
 
+    /// Returns the number of other nodes whose processes seem to have ended, because they have closed their connections.
+    fn ended_nodes(&self) -> usize;
+
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterOverview;
 

@@ -65,6 +65,7 @@ use crate::{
         Identity, Listener, MemberId, Peers,
         network::{Accept, Network},
     },
+    transport::Transport as _,
 };
 
 mod config;
@@ -553,6 +554,13 @@ impl Node {
     /// The revision of that map.
     pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
         Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
+    }
+
+    /// The number of other members that have [hung up](crate::transport::Transport::has_hung_up).
+    pub(crate) fn ended_nodes(&self) -> usize {
+        let others = self.member.get().map(|member| member.groups.other_nodes());
+        let others = others.iter().flatten();
+        others.filter(|node| self.peers.has_hung_up(node)).count()
     }
 }
 

@@ -449,8 +449,9 @@ impl<S: Shards> Database<S> {
 
     /// Resolves abandoned transactions, and removes expired keys and sessions, until the future is dropped.
     pub async fn run_maintenance(&self) {
-        futures_util::future::join3(
+        futures_util::future::join4(
             self.transactions.run_resolver(),
+            self.transactions.run_hurried_resolver(),
             self.run_expiry(),
             self.run_session_expiry(),
         )

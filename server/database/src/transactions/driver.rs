@@ -416,10 +416,19 @@ async fn execute<S: Shards>(
     path: Path,
 ) -> (Input, Option<ShardError>) {
     let (shard, deadline) = (call.shard, sync::Instant::now() + LOCK_WAIT_MAX);
-    let reply = match path {
+    let mut reply = match path {
         Path::Log => shards.execute(shard, &command, deadline).await.map(Some),
         Path::Gate { wait } => shards.execute_gated(shard, &command, wait, deadline).await,
     };
+    // A reply that is lost before the deadline points to a failover. The new leader gets a second copy, since a lost
+    // `Finalize` would leave its keys locked for seconds. A `Commit` is not safe to repeat: see `Effect::Send`.
+    if matches!(reply, Err(ShardError::Unknown))
+        && call.step != Step::Commit
+        && sync::Instant::now() < deadline
+        && let Ok(second) = Box::pin(shards.execute(shard, &command, deadline)).await
+    {
+        reply = Ok(Some(second));
+    }
     match reply {
         Ok(Some(reply)) => (Input::Replied { call, reply }, None),
         Ok(None) => {

@@ -339,8 +339,11 @@ impl Coordinator {
                 }
                 self.record_no_vote(failure.into(), now)
             }
+            (Step::Commit, State::Committing) if failure == SendFailure::Unknown => {
+                self.commit_in_log = true;
+                self.send_resolve(AbortReason::CommitLost, now)
+            }
             (Step::Commit, State::Committing) => {
-                self.commit_in_log |= failure == SendFailure::Unknown;
                 if self.is_within_one_shard() && failure == SendFailure::TurnedAway {
                     self.state = State::BackingOff { keep_attempt: true };
                     return vec![Effect::RetryLater { holder: None }];
@@ -668,7 +671,10 @@ impl Coordinator {
     /// Starts another attempt or ends, after this attempt has certainly not committed.
     fn retry_or_finish(&mut self, reason: AbortReason, mut effects: Vec<Effect>) -> Vec<Effect> {
         let outcome = match reason {
-            AbortReason::Busy(_) | AbortReason::TurnedAway | AbortReason::HomeSplits
+            AbortReason::Busy(_)
+            | AbortReason::TurnedAway
+            | AbortReason::HomeSplits
+            | AbortReason::CommitLost
                 if !self.timed_out =>
             {
                 let holder = match reason {
@@ -685,6 +691,9 @@ impl Coordinator {
                 TransactionOutcome::NotCommitted(NotCommittedReason::LockTimeout)
             }
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(reason),
+            AbortReason::CommitLost => {
+                TransactionOutcome::NotCommitted(NotCommittedReason::ShardUnavailable)
+            }
             AbortReason::Unrecorded => {
                 TransactionOutcome::NotCommitted(NotCommittedReason::Overloaded)
             }

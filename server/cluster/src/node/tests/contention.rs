@@ -4,7 +4,7 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trandb_common::{Key, TransactionId};
 use trandb_database::{
     protocol::{self, ProtocolVersion},
@@ -255,6 +255,40 @@ async fn compete_during(trouble: impl AsyncFn(&Bank, usize)) {
 #[tokio::test(start_paused = true)]
 async fn rivals_outlast_the_leader_of_their_gate() {
     compete_during(async |bank, leader| bank.cluster.network.isolate(&[leader])).await;
+}
+
+/// A leader crashes at each step of a transfer. The transfer's coordinator is either in that leader or in another node.
+#[tokio::test(start_paused = true)]
+async fn crash_delays_transfers_only_until_the_failover() {
+    for (shard, has_coordinator) in [(0, false), (1, false), (0, true), (1, true)] {
+        for crash_after_ms in (1..20).step_by(3) {
+            let case = format!("shard {shard}, {has_coordinator}, after {crash_after_ms} ms");
+            let mut cluster = Cluster::new(3).with_shards(SHARDS.get(), 3).run().await;
+            let nodes = cluster.serve_three().await;
+            sleep(Duration::from_secs(6)).await;
+            let leads = |at: &usize| cluster.router(*at).is_leader_of(ShardId(shard));
+            let leader = (0..3).find(leads).expect("a leader");
+            let survivor = (leader + 1) % 3;
+            let transfer = |at: usize| transact(&nodes[at], None, blind_transfer(0, 1));
+            let mut first = Box::pin(transfer(if has_coordinator { leader } else { survivor }));
+            let crash_after = Duration::from_millis(crash_after_ms);
+            let (early, ()) = tokio::join!(timeout(crash_after, &mut first), sleep(crash_after));
+            cluster.crash(&[leader]);
+            let rest = async {
+                if early.is_err() && !has_coordinator {
+                    first.await.expect(&case);
+                }
+                transfer(survivor).await.expect(&case);
+                read(&nodes[survivor]).await.expect(&case)
+            };
+            let seen = timeout(Duration::from_millis(600), rest)
+                .await
+                .expect(&case);
+            let commits = if has_coordinator { 1..=2 } else { 2..=2 };
+            assert!(commits.contains(&seen[0].1), "{case}: {seen:?}");
+            assert_eq!(seen[0].1, -seen[1].1, "{case}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,6 +22,8 @@ pub(super) enum AbortReason {
     Busy(Option<(ShardId, AttemptId)>),
     /// A [gate](crate::Gate) has turned a command away: another attempt may succeed.
     TurnedAway,
+    /// The reply to the `Commit` is lost, as in a failover. If the home responds again, another attempt may succeed.
+    CommitLost,
     /// A shard cannot serve the attempt now.
     Unavailable(NotCommittedReason),
     /// The home has no room for a permanent abort. The client cannot be told the failure, which would be
@@ -56,6 +58,7 @@ impl AbortReason {
             Self::Inapplicable(write, error) => Failure::Inapplicable(*write, *error),
             Self::Busy(_)
             | Self::TurnedAway
+            | Self::CommitLost
             | Self::Unavailable(_)
             | Self::Unrecorded
             | Self::HomeSplits => return None,
