@@ -24,7 +24,7 @@ use trandb_database::{
     usage::UsageExchange,
 };
 use trandb_engine::{
-    Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
+    Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, Shard, ShardId, Ticket,
 };
 use trandb_storage::JournalStats;
 
@@ -323,6 +323,12 @@ impl ClusterAdmin for ReplicatedShards {
 
     fn ended_nodes(&self) -> usize {
         self.node.ended_nodes()
+    }
+
+    fn queued_tickets(&self, shard: ShardId) -> Vec<Ticket> {
+        let read =
+            |router: &Router| router.inspect_replica(shard, |shard, _| shard.queued_tickets());
+        self.router.get().and_then(read).unwrap_or_default()
     }
 
     fn report(&self) -> ClusterOverview {

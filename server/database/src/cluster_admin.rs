@@ -11,7 +11,7 @@ use trandb_common::{
     Partitioning,
     wire::cluster::{ClusterOverview, RecoveredGroup},
 };
-use trandb_engine::{Shard, ShardId};
+use trandb_engine::{Shard, ShardId, Ticket};
 
 use crate::{protocol::ProtocolVersion, sync::Instant, usage::UsageExchange};
 
@@ -81,6 +81,9 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Returns the number of other nodes whose processes seem to have ended, because they have closed their connections.
     fn ended_nodes(&self) -> usize;
+
+    /// Returns the lock queue of this node's replica of `shard`. It is empty if there is no replica.
+    fn queued_tickets(&self, shard: ShardId) -> Vec<Ticket>;
 
     /// Returns this node's view of the cluster.
     fn report(&self) -> ClusterOverview;

@@ -451,7 +451,7 @@ impl<S: Shards> Database<S> {
     pub async fn run_maintenance(&self) {
         futures_util::future::join4(
             self.transactions.run_resolver(),
-            self.transactions.run_hurried_resolver(),
+            self.transactions.run_crash_cleanup(),
             self.run_expiry(),
             self.run_session_expiry(),
         )

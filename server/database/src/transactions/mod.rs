@@ -22,6 +22,7 @@
 //! task.
 
 mod context;
+mod crash_cleanup;
 mod deletion_turns;
 mod down_shards;
 mod driver;

@@ -35,14 +35,8 @@ const RESOLVER_INTERVAL: Duration = Duration::from_secs(1);
 /// The age at which an attempt in doubt or an unfinalized commit is resolved.
 const RESOLVE_AFTER_MS: u64 = 3_000;
 
-/// After the process of a node has ended, the resolver *hurries* for `HURRY_TIME`, which outlasts a failover. It then
-/// uses a shorter interval and a lower age. If it aborts the attempt of a live coordinator, that coordinator tries again.
-const HURRY_TIME: Duration = Duration::from_secs(1);
-const HURRIED_INTERVAL: Duration = Duration::from_millis(100);
-const HURRIED_RESOLVE_AFTER_MS: u64 = 200;
-
 /// The largest number of items of each kind that one round resolves per shard.
-const RESOLVE_BATCH_MAX: usize = 256;
+pub(super) const RESOLVE_BATCH_MAX: usize = 256;
 
 /// The rounds after which [`Transactions::resolve_all`] leaves the rest to the ordinary ones.
 const RESOLVE_ALL_ROUNDS_MAX: usize = 1_000;
@@ -55,43 +49,6 @@ impl<S: Shards> Transactions<S> {
         loop {
             ticks.tick().await;
             self.run_resolver_once().await;
-        }
-    }
-
-    /// Frees the keys that the coordinators of a crashed node have locked, until the future is dropped. Returns at once on
-    /// a single server.
-    pub(crate) async fn run_hurried_resolver(&self) {
-        let Some(cluster) = self.shards.cluster_admin() else {
-            return;
-        };
-        let (mut ended_before, mut hurry_until) = (0, Instant::now());
-        loop {
-            self.shards.sleep_between_rounds(HURRIED_INTERVAL).await;
-            let ended = cluster.ended_nodes();
-            if ended > std::mem::replace(&mut ended_before, ended) {
-                hurry_until = Instant::now() + HURRY_TIME;
-            }
-            if Instant::now() < hurry_until {
-                let own = shard_ids(self.shards.count())
-                    .filter(|shard| self.shards.is_responsible_for(*shard));
-                join_all(own.map(|shard| self.resolve_in_a_hurry(shard))).await;
-            }
-        }
-    }
-
-    /// Runs all resolvers of a shard at once. Their attempts are too young to count as in doubt.
-    async fn resolve_in_a_hurry(&self, shard: ShardId) {
-        let (now, deadline) = (self.context.now(), Instant::now() + LOCK_WAIT_MAX);
-        let not_after = LogTime(now.0.saturating_sub(HURRIED_RESOLVE_AFTER_MS));
-        let unresolved = self
-            .shards
-            .unresolved(shard, not_after, RESOLVE_BATCH_MAX, deadline);
-        if let Ok(unresolved) = unresolved.await {
-            let resolve = |attempt| {
-                let resolver = Resolver::for_attempt(shard, attempt, now);
-                driver::drive_resolver(Arc::clone(&self.services), resolver)
-            };
-            join_all(unresolved.in_doubt.into_iter().map(resolve)).await;
         }
     }
 

@@ -16,7 +16,8 @@ use trandb_common::{Key, Version, predicate::Predicates};
 use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Blocker, Check, Decision, Extension, FailedCheck, Finalize, InDoubtAttempt,
-    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, ReplyExtension, TransactionOps,
+    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, ReplyExtension, Ticket,
+    TransactionOps,
     changes::change_log::RecordKind,
     commands::command::{failed_check, read_bytes},
     transactions::attempts::{Prepared, predicate_lock_bytes, prepared_bytes},
@@ -175,6 +176,12 @@ impl Shard {
     pub fn in_doubt(&self, not_after: LogTime, limit: usize) -> Vec<InDoubtAttempt> {
         let all = self.attempts.in_doubt(self.to_steady_time(not_after));
         take_per_shard(all, limit, |doubt| std::slice::from_ref(&doubt.home))
+    }
+
+    /// The tickets in the lock queue, oldest first.
+    pub fn queued_tickets(&self) -> Vec<Ticket> {
+        let requests = self.lock_queue.requests();
+        requests.map(|(request, _)| request.ticket).collect()
     }
 
     /// The number of prepared, undecided attempts.

@@ -11,8 +11,9 @@ use trandb_database::{
     transactions::{Committed, Error, TransactionSpec},
 };
 use trandb_engine::{
-    AttemptId, Check, Command, Decision, Finalize, LogTime, Mutation, Prepare, Query, QueryReply,
-    Reply, Shard, ShardId, TransactionOps, Update, ValidTransaction, VersionedValue, route,
+    AttemptId, Check, Command, Decision, Finalize, LockMode, LogTime, Mutation, Prepare, Query,
+    QueryReply, Reply, Shard, ShardId, Ticket, TransactionOps, Update, ValidTransaction,
+    VersionedValue, Waiter, route,
 };
 use trandb_storage::Fsync;
 
@@ -288,6 +289,34 @@ async fn crash_delays_transfers_only_until_the_failover() {
             assert!(commits.contains(&seen[0].1), "{case}: {seen:?}");
             assert_eq!(seen[0].1, -seen[1].1, "{case}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn crashed_node_leaves_the_lock_queues() {
+    for crashed in 0..3 {
+        let mut cluster = Cluster::new(3).with_shards(SHARDS.get(), 3).run().await;
+        let nodes = cluster.serve_three().await;
+        sleep(Duration::from_secs(6)).await;
+        let now = cluster.node(crashed).clock().now();
+        let ticket = Ticket {
+            since: now,
+            attempt: AttemptId(1),
+        };
+        for shard in 0..SHARDS.get() {
+            let mut waiter =
+                Waiter::for_key(ticket, ShardId(shard), account(shard), LockMode::Exclusive);
+            let (shard, enqueue) = waiter.commands(now).remove(0);
+            let reply = cluster
+                .router(crashed)
+                .execute(shard, &enqueue, after(1))
+                .await;
+            assert_eq!(reply, Ok(Reply::Ack));
+        }
+        cluster.crash(&[crashed]);
+        let transfer = transact(&nodes[(crashed + 1) % 3], None, blind_transfer(0, 1));
+        let result = timeout(Duration::from_millis(600), transfer).await;
+        assert!(matches!(result, Ok(Ok(_))), "{crashed}: {result:?}");
     }
 }
 
