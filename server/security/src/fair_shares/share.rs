@@ -16,7 +16,11 @@ use super::weights::{LARGE_BODY_BYTES, OPERATION_WORK, REQUEST_WORK, Weights};
 /// The longest delay of a small request. It is shorter than the time for which the clients wait for one attempt.
 const SMALL_DELAY_MAX: Duration = Duration::from_secs(3);
 
-/// The longest delay of a request with a large body. With the shorter limit, a few dozen connections would get enough
+/// The amount of waiting large bodies that also gets through within [`SMALL_DELAY_MAX`], however low the pace is. Their
+/// clients would otherwise time out, and fill the queue with retries. It covers 32 of the largest values, in Base64.
+const TIMELY_BYTES: u64 = 176 << 20;
+
+/// The longest delay of a request with a large body. With the shorter limit, a hundred connections would get enough
 /// large values through to saturate a cluster.
 const DELAY_MAX: Duration = Duration::from_secs(30);
 
@@ -50,15 +54,21 @@ pub struct Share {
 struct Schedule {
     /// Work per second.
     pace: Option<f64>,
+    /// The pace at which the latest large body gets its turn [in time](TIMELY_BYTES). It ends with the queue.
+    timely_pace: f64,
     front: f64,
     back: f64,
     advanced_at: Instant,
 }
 
 impl Schedule {
+    fn speed(&self) -> Option<f64> {
+        Some(self.pace?.max(self.timely_pace))
+    }
+
     /// The time until the front reaches `place`, unless that is negligible.
     fn delay_of(&self, place: f64) -> Option<Duration> {
-        let seconds = ((place - self.front) / self.pace?).min(DELAY_MAX.as_secs_f64());
+        let seconds = ((place - self.front) / self.speed()?).min(DELAY_MAX.as_secs_f64());
         Duration::try_from_secs_f64(seconds)
             .ok()
             .filter(|delay| *delay >= DELAY_MIN)
@@ -66,7 +76,7 @@ impl Schedule {
 
     /// Work beyond the longest delay is forgiven.
     fn add(&mut self, work: f64) {
-        let back_max = self.front + self.pace.unwrap_or(0.0) * DELAY_MAX.as_secs_f64();
+        let back_max = self.front + self.speed().unwrap_or(0.0) * DELAY_MAX.as_secs_f64();
         self.back = (self.back + work).min(back_max.max(self.back));
     }
 }
@@ -133,6 +143,7 @@ impl Share {
             is_slowed: AtomicBool::new(false),
             schedule: Mutex::new(Schedule {
                 pace: None,
+                timely_pace: 0.0,
                 front: 0.0,
                 back: 0.0,
                 advanced_at: Instant::now(),
@@ -165,12 +176,17 @@ impl Share {
 
     /// Counts a request with a body of `bytes`, or of unknown length. Returns its turn, unless it may begin now.
     pub fn take_turn(self: &Arc<Self>, bytes: Option<u64>) -> Option<Turn> {
-        let delay_max = match bytes {
-            Some(..LARGE_BODY_BYTES) => SMALL_DELAY_MAX,
-            _ => DELAY_MAX,
-        };
-        let body_work = self.weights().of_request_body(bytes.unwrap_or(0));
-        self.enqueue(REQUEST_WORK + body_work, delay_max)
+        let work = REQUEST_WORK + self.weights().of_request_body(bytes.unwrap_or(0));
+        if matches!(bytes, Some(..LARGE_BODY_BYTES)) {
+            return self.enqueue(work, SMALL_DELAY_MAX);
+        }
+        if self.is_slowed() {
+            let mut schedule = self.schedule();
+            let timely_work = self.weights().of_request_body(TIMELY_BYTES) as f64;
+            let work_ahead = timely_work.min(schedule.back - schedule.front);
+            schedule.timely_pace = work_ahead / SMALL_DELAY_MAX.as_secs_f64();
+        }
+        self.enqueue(work, DELAY_MAX)
     }
 
     /// Like [`Self::take_turn`], for a plain read of one key.
@@ -256,8 +272,13 @@ impl Share {
         let mut schedule = self.schedule.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         let seconds = (now - schedule.advanced_at).as_secs_f64();
-        let progress = schedule.pace.map_or(f64::INFINITY, |pace| pace * seconds);
+        let progress = schedule
+            .speed()
+            .map_or(f64::INFINITY, |pace| pace * seconds);
         schedule.front = schedule.back.min(schedule.front + progress);
+        if schedule.front >= schedule.back {
+            schedule.timely_pace = 0.0;
+        }
         schedule.advanced_at = now;
         schedule
     }
@@ -297,9 +318,23 @@ mod tests {
         assert!(usage.has_backlog && usage.is_slowed);
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 3_375]);
         assert_eq!(share.delayed_requests(), 4);
-        for large in [Some(256 * 1024), None] {
-            share.charge(0, 1 << 30);
-            assert_eq!(waits([share.take_turn(large)]).await, [30_000]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_bodies_are_timely_unless_there_are_too_many() {
+        for (ahead_mib, seconds) in [(2, 2), (20, 3), (176, 3), (352, 6), (9_000, 30)] {
+            for last in [Some(256 * 1024), None] {
+                let share = Arc::new(Share::new("app"));
+                share.set_weights(Weights::CLUSTER);
+                share.set_pace(Some(f64::from(1 << 20)));
+                (0..ahead_mib).for_each(|_| drop(share.take_turn(Some(1 << 20))));
+                let millis = waits([share.take_turn(last)]).await[0];
+                assert_eq!((millis + 500) / 1_000, seconds, "{ahead_mib} MiB");
+                // An empty queue returns to its pace.
+                tokio::time::sleep(DELAY_MAX).await;
+                share.charge(0, 1 << 20);
+                assert_eq!(waits([share.take_read_turn()]).await, [1_000]);
+            }
         }
     }
 

@@ -115,7 +115,7 @@ async fn weights_depend_on_the_kind_of_server() {
         });
         requests.to_vec()
     };
-    assert_eq!(work(None, false), [1.0, 3.0, 106.0, 3.0]);
+    assert_eq!(work(None, false), [1.0, 3.0, 34.0, 3.0]);
     assert_eq!(work(None, true), [1.0, 9.0, 106.0, 3.0]);
     let reports = Mutex::default();
     assert_eq!(

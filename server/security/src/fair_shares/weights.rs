@@ -11,16 +11,13 @@ pub(super) const OPERATION_WORK: u64 = REQUEST_WORK / 4;
 /// The size from which a body counts as large.
 pub(super) const LARGE_BODY_BYTES: u64 = 256 * 1024;
 
-/// The factor by which a data directory raises the work of a request's body. Other writes wait while its bytes are synced.
-const DISK_FACTOR: u64 = 4;
-
 /// The costs that depend on the kind of server, relative to a small write.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Weights {
     /// The work of a plain read of one key.
     pub(super) plain_read: u64,
-    /// The bytes that make one unit, among the first [`LARGE_BODY_BYTES`] of a body.
-    first_bytes_per_work: u64,
+    /// The length of the first part of a body, whose bytes count only a quarter.
+    cheap_bytes: u64,
     /// The time in a handler that makes one unit.
     nanos_per_work: u128,
     /// The work of a request's body, as a multiple of that of a response's body.
@@ -31,7 +28,7 @@ impl Weights {
     /// A single server sends a body to no replica, so a body of moderate size is cheap.
     pub(super) const SINGLE_SERVER: Self = Self {
         plain_read: REQUEST_WORK,
-        first_bytes_per_work: 4,
+        cheap_bytes: 1 << 20,
         nanos_per_work: 2,
         request_body_factor: 1,
     };
@@ -39,21 +36,26 @@ impl Weights {
     /// Replication makes a small write about three times as expensive. Reads and the time in a handler weigh less beside it.
     pub(super) const CLUSTER: Self = Self {
         plain_read: REQUEST_WORK / 2,
-        first_bytes_per_work: 1,
+        cheap_bytes: 0,
         nanos_per_work: 6,
         request_body_factor: 1,
     };
 
+    /// A disk raises the work of a request's body, because other writes wait while its bytes are synced.
     pub(super) fn new(is_cluster: bool, has_disk: bool) -> Self {
-        let mut weights = if is_cluster {
-            Self::CLUSTER
-        } else {
-            Self::SINGLE_SERVER
-        };
-        if has_disk {
-            weights.request_body_factor = DISK_FACTOR;
+        match (is_cluster, has_disk) {
+            (false, false) => Self::SINGLE_SERVER,
+            (false, true) => Self {
+                cheap_bytes: LARGE_BODY_BYTES,
+                request_body_factor: 4,
+                ..Self::SINGLE_SERVER
+            },
+            (true, false) => Self::CLUSTER,
+            (true, true) => Self {
+                request_body_factor: 3,
+                ..Self::CLUSTER
+            },
         }
-        weights
     }
 
     pub(super) fn of_request_body(self, bytes: u64) -> u64 {
@@ -61,8 +63,8 @@ impl Weights {
     }
 
     pub(super) fn of_body(self, bytes: u64) -> u64 {
-        let first = bytes.min(LARGE_BODY_BYTES);
-        first / self.first_bytes_per_work + (bytes - first)
+        let cheap = bytes.min(self.cheap_bytes);
+        cheap / 4 + (bytes - cheap)
     }
 
     pub(super) fn of_time(self, time: Duration) -> u64 {

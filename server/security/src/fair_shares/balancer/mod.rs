@@ -363,7 +363,7 @@ impl Balancer {
         slowing.pace = if is_saturated || blocks {
             (DECREASE * slowing.pace).max(even_pace).max(kept)
         } else {
-            INCREASE * slowing.pace
+            (INCREASE * slowing.pace).max(even_pace)
         };
         let account = &mut self.accounts[index];
         account.slowing = Some(slowing);

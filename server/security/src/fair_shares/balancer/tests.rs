@@ -192,6 +192,26 @@ fn large_bodies_are_slowed_while_others_wait_at_a_busy_server() {
 }
 
 #[test]
+fn pace_recovers_together_with_the_blocked_token() {
+    let mut balancer = Balancer::new(2);
+    let blocked = [(1_000.0, 4 << 20), (1.0, 1)];
+    let recovered = [(10.0, 0), (1_000.0, 1)];
+    for usages in [[blocked; 15], [recovered; 15]].concat() {
+        let totals = usages.map(|(rate, unfinished)| {
+            alone(Usage {
+                rate,
+                unfinished,
+                has_backlog: true,
+                is_slowed: false,
+            })
+        });
+        balancer.decide(totals.into_iter(), CpuLoad::Busy);
+    }
+    let pace = balancer.paces().next().flatten();
+    assert!(pace > Some(500.0), "{pace:?}");
+}
+
+#[test]
 fn saturation_by_another_cause_costs_little() {
     let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
     assert!(flood > 900.0, "{flood}");
