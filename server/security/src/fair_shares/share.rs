@@ -327,6 +327,9 @@ mod tests {
                 let share = Arc::new(Share::new("app"));
                 share.set_weights(Weights::CLUSTER);
                 share.set_pace(Some(f64::from(1 << 20)));
+                // Finished work does not count.
+                share.charge(0, 20 << 20);
+                tokio::time::sleep(DELAY_MAX).await;
                 (0..ahead_mib).for_each(|_| drop(share.take_turn(Some(1 << 20))));
                 let millis = waits([share.take_turn(last)]).await[0];
                 assert_eq!((millis + 500) / 1_000, seconds, "{ahead_mib} MiB");

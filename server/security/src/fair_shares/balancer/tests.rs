@@ -212,6 +212,23 @@ fn pace_recovers_together_with_the_blocked_token() {
 }
 
 #[test]
+fn pace_grows_by_a_factor_without_saturation() {
+    let mut balancer = Balancer::new(2);
+    let mut decide = |load| {
+        let usage = |rate| {
+            alone(Usage {
+                rate,
+                ..Usage::default()
+            })
+        };
+        balancer.decide([1_000.0, 100.0].map(usage).into_iter(), load);
+        balancer.paces().next().flatten()
+    };
+    assert_eq!([CpuLoad::Saturated; 3].map(&mut decide)[2], Some(750.0));
+    assert_eq!(decide(CpuLoad::Busy), Some(780.0));
+}
+
+#[test]
 fn saturation_by_another_cause_costs_little() {
     let [flood, _] = run(&mut Balancer::new(2), [FLOOD, LIGHT], 0.0);
     assert!(flood > 900.0, "{flood}");
