@@ -171,7 +171,7 @@ const CASES: &[Case] = &[
     case(Bug::HomePartLost, "bank", "lost-update", &[], 9),
     case(Bug::CommitDropped, "bank", "lost-update", &[], 8),
     case(Bug::CommitDropped, "blind-writes", "G-single", &[], 8),
-    case(Bug::ReadUnlocked, "mixed", "internal", &[], 8),
+    case(Bug::ReadUnlocked, "mixed", "G-single", &["lost-write"], 8),
     case(Bug::ReadUnconfirmed, "bank", "G-single", &[], 8),
     case(
         Bug::CommitDenied,
