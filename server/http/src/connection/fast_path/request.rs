@@ -1,12 +1,12 @@
 //! Simple requests: GET, PUT or `add` of one key, answered from bytes to bytes.
 
-use std::mem::MaybeUninit;
+use std::{mem::MaybeUninit, sync::Arc};
 
 use httparse::{Header, Status};
 use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
 use trandb_database::{Shards as _, Written};
 use trandb_engine::Reply;
-use trandb_security::{Right, TokenCache};
+use trandb_security::{Right, Share, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
 
 use super::{
@@ -285,25 +285,35 @@ impl SimpleRequest<'_> {
         {
             return Handled::No;
         }
-        let (share, responses_end) = (tokens.share(), output.len());
-        let handled = if S::Shards::HAS_TRY_OPS && !share.is_some_and(|share| share.is_slowed()) {
-            let mut handled = self.try_respond(app, key, connection, output);
-            if let (Some(share), Some(handled)) = (share, &mut handled) {
-                share.charge(1, self.body_bytes() + (output.len() - responses_end) as u64);
-                if let Handled::Pending(pending) = handled {
-                    pending.count_as_unfinished(share, self.body_bytes());
-                }
-            }
-            handled
-        } else {
-            self.begin(app, key).map(|pending| {
-                Handled::Pending(match share {
-                    Some(share) => pending.in_share(share, self.body_bytes()),
-                    None => pending,
-                })
-            })
+        let handled = match tokens.share() {
+            Some(share) => self.handle_in_share(app, share, key, connection, output),
+            None if S::Shards::HAS_TRY_OPS => self.try_respond(app, key, connection, output),
+            None => self.begin(app, key).map(Handled::Pending),
         };
         handled.unwrap_or(Handled::No)
+    }
+
+    /// Counts the request in `share`. Never inlined, so that a server without shares does not pay for this code.
+    #[inline(never)]
+    fn handle_in_share<S: Service>(
+        &self,
+        app: &S,
+        share: &Arc<Share>,
+        key: Key,
+        connection: ConnectionHeaders<'_>,
+        output: &mut Vec<u8>,
+    ) -> Option<Handled> {
+        if !S::Shards::HAS_TRY_OPS || share.is_slowed() {
+            let pending = self.begin(app, key)?;
+            return Some(Handled::Pending(pending.in_share(share, self.body_bytes())));
+        }
+        let responses_end = output.len();
+        let mut handled = self.try_respond(app, key, connection, output)?;
+        share.charge(1, self.body_bytes() + (output.len() - responses_end) as u64);
+        if let Handled::Pending(pending) = &mut handled {
+            pending.count_as_unfinished(share, self.body_bytes());
+        }
+        Some(handled)
     }
 
     fn body_bytes(&self) -> u64 {
