@@ -97,7 +97,9 @@ def key_held_by(node):
 
 
 def test_transaction_in_doubt_is_found(servers, page):
-    n1, _, n3 = servers.cluster("--replicas", "1", "--dead-after", "1h")
+    n1, n2, n3 = servers.cluster("--replicas", "1", "--dead-after", "1h")
+    # Every founder starts with a replica of every shard. The surplus replicas are deleted a moment later.
+    eventually(lambda: sorted(shard for node in [n1, n2, n3] for shard in node.by_shard("writes_total")) == [0, 1, 2, 3])
     (locked_key, shard), (home_key, home) = key_held_by(n1), key_held_by(n3)
     # n1 prepares the transaction. Its commit goes to the home on n3, which does not respond.
     n3.process.send_signal(signal.SIGSTOP)
