@@ -9,7 +9,7 @@ mod ranges;
 mod reads;
 mod regular_backups;
 
-use std::time::Duration;
+use std::{sync::Mutex, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use trandb_common::TransactionId;
@@ -290,6 +290,32 @@ async fn lost_coordinator_leaves_no_locks() {
         [false, false, false, true, true, true, true],
         "the third command is the commit point"
     );
+}
+
+/// The first command of each listed step is lost, as in a failover. The resolver does not run.
+#[tokio::test(start_paused = true)]
+async fn coordinator_makes_up_for_lost_commands() {
+    for steps in [
+        vec![Step::Prepare],
+        vec![Step::Commit],
+        vec![Step::Commit, Step::Resolve],
+        vec![Step::Finalize],
+    ] {
+        let about = format!("{steps:?}");
+        let harness = harness_with_old_values().await;
+        let to_lose = Mutex::new(steps);
+        harness.faults().set_faults(Box::new(move |step, _| {
+            let mut to_lose = to_lose.lock().expect("not poisoned");
+            let position = to_lose.iter().position(|listed| *listed == step)?;
+            to_lose.remove(position);
+            Some(CommandFault::RequestLost)
+        }));
+        let result = harness.0.transact(write_to_all_shards("new")).await;
+        assert!(result.is_ok(), "{about}: {result:?}");
+        sleep(Duration::from_secs(1)).await;
+        harness.assert_all_resolved(&about).await;
+        assert_matches_stored_state(&harness, &result, &about).await;
+    }
 }
 
 /// The count stays visible while no decision is possible.
