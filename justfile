@@ -1,5 +1,5 @@
-# The project's commands: `just` alone lists them. CI runs the same ones.
-# The programs they need are installed by .ci/install-tools.
+# The project's commands: `just` alone lists them. .ci/suites.toml says which of them each check runs.
+# The checks install the programs that they need. For the other commands, .ci/install-tools installs them.
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 # What a recipe passes on as "$@" keeps its spaces.
@@ -8,7 +8,7 @@ set positional-arguments
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
 first_release := "f0f30a5"
-last_release := "a10e4ed"
+last_release := "11a1cf2f"
 previous := target_dir / "previous"
 # With a test, the dependencies have the features of `cargo test` and are not built again. This is the smallest test.
 build_as_for_tests := "cargo build --workspace --locked --test common"
@@ -20,6 +20,9 @@ simulations := "--test replication --test cluster_simulation"
 build_as_shipped := 'RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --profile shipped'
 shipped := target_dir / host / "shipped"
 cloud_tools := absolute_path(target_dir / "cloud")
+checks := "python3 -B .ci/checks"
+python_tools := absolute_path(target_dir / "python-client")
+in_python := "export RUFF_NO_CACHE=true PATH=" + quote(python_tools / "bin") + ":$PATH &&"
 dist_tools := absolute_path(target_dir / "dist-tools")
 in_cloud := "cd docker/cloud && export AWS_EC2_METADATA_DISABLED=true PATH=" + quote(cloud_tools / "python/bin:" + cloud_tools / "kubernetes/bin") + ":$PATH &&"
 javascript_tools := absolute_path(target_dir / "javascript")
@@ -28,15 +31,99 @@ in_javascript := "cd client/javascript && export DENO_NO_UPDATE_CHECK=1 DENO_DIR
 _list:
     @just --list --unsorted
 
-# Build everything in release mode
-build:
-    cargo build --workspace --release
-
 # Start the server on 127.0.0.1:8080; flags follow, e.g. `just run --help`
 run *FLAGS:
     cargo run --release -p trandb-server -- "$@"
 
+# Run the tests: what needs only Rust, then the container suite
+test: && integration-test
+    cargo test --workspace
+
+# Repair what can be repaired by itself: format and simple lints
+fix:
+    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ all_targets }}
+    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ simulations }}
+    cargo fmt --all
+
+# The gate, before each submission; CI runs the same
+check:
+    @.ci/run
+
+# All other suites, before a feature counts as done; it continues where it stopped; `--status` only reports
+release-check *FLAGS:
+    @{{ checks }} release-check "$@"
+
+# Run suites of any check by their NAMES; without a name, list them
+[group('single suites')]
+suite *NAMES:
+    @{{ checks }} suite "$@"
+
+# The one build of the gate: all tests and the programs that they start
+_build: _compile-tests
+    # Tests refuse a server that is older than any of its sources, even one that only tests use.
+    touch {{ target_dir }}/debug/trandb-server
+
+_compile-tests *FLAGS:
+    @cargo test --workspace --locked --no-run "$@"
+    @cargo test --workspace --locked --no-run {{ simulations }} "$@"
+
+# Run the formatters, linters and type checkers of all languages; never writes to the tree
+[group('linters')]
+lint: _lint-rust _lint-python _lint-javascript _lint-cloud workflow-check
+
+# Check the format, lints, docs and dependencies of the Rust code; never writes to the tree
+[group('linters')]
+verify: _lint-rust _docs
+
+_lint-rust:
+    cargo fmt --all --check
+    cargo clippy --workspace {{ all_targets }} --locked -- -D warnings
+    cargo clippy --workspace {{ simulations }} --locked -- -D warnings
+    cargo deny --workspace check --hide-inclusion-graph licenses bans sources
+
+_docs:
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --lib --bins --examples
+
+# The excluded files are older than their check.
+_lint-python: _python-client
+    {{ in_python }} cd client/python && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy
+    {{ in_python }} cd .ci/checks && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy-checks
+    {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
+    {{ in_python }} cd integration-tests/monitoring && ruff check \
+        --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py
+
+# The ignored files are older than their check.
+_lint-javascript: _javascript-tools
+    {{ in_javascript }} deno fmt --check --quiet && deno lint --quiet && deno check --quiet src
+    {{ in_javascript }} node scripts/build.mjs --check
+    {{ in_javascript }} cd ../../server/src/http/page && \
+        deno lint --ignore=api.js,chart.js,health.js,main.js,metrics.js,overview.js,text.js
+
+_lint-cloud: (_cloud-tools "--only-python")
+    {{ in_cloud }} ruff format --no-cache --check && ruff check --no-cache && mypy --cache-dir {{ cloud_tools }}/mypy
+
+# Check the release workflow and the shell scripts (needs micromamba, or actionlint and shellcheck)
+[group('linters')]
+workflow-check:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    PATH={{ dist_tools }}/linters/bin:$PATH
+    hash actionlint shellcheck 2>/dev/null || micromamba create --quiet --yes --prefix {{ dist_tools }}/linters \
+        --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
+    actionlint
+    shellcheck .ci/{install-packages,run,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
+        docker/dist/{image,pack,tests/base-image}
+
+_checks-test: _python-client
+    {{ in_python }} cd .ci/checks && python -B -m pytest -p no:cacheprovider --quiet
+
+# Build everything in release mode
+[group('build and run')]
+build:
+    cargo build --workspace --release
+
 # Start a cluster of three processes on this machine, and say what to try with it
+[group('build and run')]
 cluster:
     #!/usr/bin/env bash
     set -euo pipefail
@@ -74,15 +161,13 @@ cluster:
     TRY
     wait
 
-# Run the tests: what needs only Rust, then the container suite
-test: && integration-test
-    cargo test --workspace
-
 # Run the engine's tests without its exhaustive models; ARGUMENTS select tests
+[group('single suites')]
 engine *ARGUMENTS:
     cargo test -p trandb-engine --lib --test engine -- --skip transactions::model:: "$@"
 
 # Build the image and test it in containers (needs Docker)
+[group('single suites')]
 integration-test: image _integration-test
 
 _integration-test:
@@ -90,10 +175,12 @@ _integration-test:
     cargo test --workspace --locked --test module -- --ignored
 
 # Run the image under overlapping faults for about SECONDS, from SEED on (needs Docker, root and nft)
+[group('simulations and searches')]
 container-faults SECONDS="600" SEED="" *FLAGS: (_release-image last_release)
     just container-faults-without-upgrade {{ SECONDS }} '{{ SEED }}' --previous-tag {{ last_release }} {{ FLAGS }}
 
 # The same without the upgrade from the last release, whose image takes minutes to build
+[group('simulations and searches')]
 container-faults-without-upgrade SECONDS="600" SEED="" *FLAGS: image (_container-faults SECONDS SEED FLAGS)
 
 _container-faults SECONDS SEED *FLAGS:
@@ -102,26 +189,38 @@ _container-faults SECONDS SEED *FLAGS:
         --output {{ target_dir }}/container-faults
 
 # Builds the image `trandb:COMMIT`, unless it exists
-_release-image COMMIT:
-    docker image inspect trandb:{{ COMMIT }} >/dev/null 2>&1 || just _build-release-image {{ COMMIT }}
-
-_build-release-image COMMIT: (_release-source COMMIT)
-    cd {{ previous }}/source && RUSTFLAGS="-C target-feature=+crt-static" \
-        cargo build --release --locked -p trandb-server --target {{ host }} --target-dir ..
-    install -m 755 {{ previous }}/{{ host }}/release/trandb-server {{ previous }}/source/docker/context/
+_release-image COMMIT: (_release-server COMMIT)
+    #!/usr/bin/env bash
+    set -euo pipefail
+    ! docker image inspect trandb:{{ COMMIT }} >/dev/null 2>&1 || exit 0
+    just _release-source {{ COMMIT }}
+    install -m 755 {{ previous }}/trandb-server-{{ COMMIT }} {{ previous }}/source/docker/context/trandb-server
     cd {{ previous }}/source && docker build --target prebuilt -t trandb:{{ COMMIT }} -f docker/Dockerfile .
 
+# Builds the static server of the release at COMMIT, unless it exists
+_release-server COMMIT:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    [ ! -x {{ previous }}/trandb-server-{{ COMMIT }} ] || exit 0
+    just _release-source {{ COMMIT }}
+    cd {{ previous }}/source
+    RUSTFLAGS="-C target-feature=+crt-static" \
+        cargo build --release --locked -p trandb-server --target {{ host }} --target-dir ..
+    install -m 755 ../{{ host }}/release/trandb-server ../trandb-server-{{ COMMIT }}
+
 _release-source COMMIT:
-    git cat-file -e {{ COMMIT }} 2>/dev/null || git fetch --quiet --unshallow
+    @git cat-file -e {{ COMMIT }} || { echo "The history lacks {{ COMMIT }}: run git fetch --unshallow" >&2 && exit 1; }
     rm -rf {{ previous }}/source && mkdir -p {{ previous }}/source
     git archive {{ COMMIT }} | tar -xm -C {{ previous }}/source
 
 # Let schemathesis test a server against /openapi.json; another SEED draws other requests
+[group('single suites')]
 contract SEED="1" EXAMPLES="50":
     TRANDB_CONTRACT_SEED={{ SEED }} TRANDB_CONTRACT_EXAMPLES={{ EXAMPLES }} \
         {{ integration }} --ignored --nocapture contract::schemathesis::
 
 # Test the page, clients of watches, `trandb doctor`, alerts and dashboard on real servers (needs Chromium, Node.js, Prometheus)
+[group('single suites')]
 monitoring-test *ARGUMENTS: _programs (_monitoring-test ARGUMENTS)
 
 # Builds the server and the command for tests in other languages
@@ -135,9 +234,6 @@ _monitoring-test *ARGUMENTS:
     cd integration-tests/monitoring
     [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
     "$environment/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
-    # The excluded files are older than this check.
-    "$environment/bin/ruff" check --no-cache --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py
-    (cd ../../server/src/http/page && DENO_NO_UPDATE_CHECK=1 DENO_DIR="$environment/deno" "$environment/bin/deno" lint --ignore=api.js,chart.js,health.js,main.js,metrics.js,overview.js,text.js)
     "$environment/bin/python" -B -m pytest -p no:cacheprovider {{ ARGUMENTS }}
 
 # Compiles the JavaScript client into client/javascript/dist
@@ -145,37 +241,30 @@ _javascript-client: _javascript-tools
     {{ in_javascript }} node scripts/build.mjs
 
 # Check and test the JavaScript client against real servers (needs Node.js with npm); ARGUMENTS go to `node --test`
-javascript-test *ARGUMENTS: _programs
-    just _javascript-test "$@"
+[group('single suites')]
+javascript-test *ARGUMENTS: _programs _lint-javascript
+    just _javascript-test "$@" "$PWD"/client/javascript/tests/*.test.mjs
 
 _javascript-test *ARGUMENTS: _javascript-tools
-    {{ in_javascript }} deno fmt --check --quiet && deno lint --quiet && deno check --quiet src
-    {{ in_javascript }} node scripts/build.mjs --check
-    {{ in_javascript }} node --test --test-reporter spec "$@" tests/*.test.mjs
+    {{ in_javascript }} node --test --test-reporter spec "$@"
 
 _javascript-tools:
     [ -x {{ quote(javascript_tools / "bin/pip") }} ] || python3 -m venv {{ quote(javascript_tools) }}
     {{ in_javascript }} pip install --quiet --disable-pip-version-check --only-binary :all: --requirement requirements.txt
 
 # Check and test the Python client against real servers; ARGUMENTS go to pytest
-python-test *ARGUMENTS: _programs
+[group('single suites')]
+python-test *ARGUMENTS: _programs _lint-python
     just _python-test "$@"
 
 _python-test *ARGUMENTS: _python-client
-    #!/usr/bin/env bash
-    set -euo pipefail
-    environment=$(realpath {{ target_dir }})/python-client
-    cd client/python
-    "$environment/bin/ruff" format --no-cache --check
-    "$environment/bin/ruff" check --no-cache
-    "$environment/bin/mypy" --cache-dir "$environment/mypy"
-    "$environment/bin/python" -B -m pytest "$@"
+    cd client/python && {{ python_tools }}/bin/python -B -m pytest "$@"
 
 # Creates the environment of the Python client, in which the package follows its source
 _python-client:
     #!/usr/bin/env bash
     set -euo pipefail
-    environment=$(mkdir -p {{ target_dir }} && realpath {{ target_dir }})/python-client
+    environment={{ quote(python_tools) }}
     cd client/python
     settings=$(pwd && cat requirements.txt pyproject.toml)
     [ "$(cat "$environment/installed" 2>/dev/null)" != "$settings" ] || exit 0
@@ -186,12 +275,13 @@ _python-client:
     echo "$settings" > "$environment/installed"
 
 # Generate a Python client from /openapi.json, and call each of its operations
+[group('single suites')]
 openapi-test: _programs (_python-tools "openapi" "--requirement integration-tests/openapi/requirements.txt")
-    {{ dist_tools }}/openapi/bin/ruff check --no-cache integration-tests/openapi
     PATH={{ dist_tools }}/openapi/bin:$PATH TRANDB_SERVER={{ absolute_path(target_dir / "debug/trandb-server") }} \
         python -B -m pytest -p no:cacheprovider --quiet integration-tests/openapi
 
 # Judge the histories of the Rust, Python and JavaScript clients under faults (needs Python and Node.js)
+[group('single suites')]
 clients-proof SEED="1": (_clients-proof SEED "--include-ignored")
 
 # With `--ignored` it leaves out the runs of the Rust client, which `cargo test` has
@@ -199,39 +289,48 @@ _clients-proof SEED SELECTION: _python-client _javascript-client _programs
     TRANDB_SEED={{ SEED }} {{ integration }} {{ SELECTION }} --show-output --test-threads 2 drivers::
 
 # Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
+[group('tests of the tests')]
 verify-others: _programs
     {{ build_as_for_tests }} --bin trandb-check
     {{ integration }} --ignored verify::
 
 # Build the published crates alone, and a program that gets them from git
+[group('publishing')]
 packages: _programs
     {{ integration }} --ignored --test-threads 1 packages::
 
 # Run the simulated clients with one SEED, and print its scenario and trace
+[group('simulations and searches')]
 sim SEED:
     TRANDB_SEED={{ SEED }} {{ integration }} --exact simulation::seeds::any --nocapture
 
 # Run the simulated clients with N seeds of each workload
+[group('simulations and searches')]
 sim-many N:
     TRANDB_SEEDS={{ N }} {{ integration }} simulation::seeds:: --nocapture
 
 # Run nodes and transactions in the simulated network with N seeds of each kind
+[group('simulations and searches')]
 cluster-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run "replication cluster_simulation" {{ NAME }}
 
 # The same without transactions, which takes half the time
+[group('simulations and searches')]
 node-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run replication {{ NAME }}
 
 # The same with transactions alone
+[group('simulations and searches')]
 transaction-sim N="20" *NAME:
     @TRANDB_SEEDS={{ N }} integration-tests/simulation/run cluster_simulation {{ NAME }}
 
 # Run nodes in the simulated network with one SEED, and print its plan
+[group('simulations and searches')]
 cluster-sim-seed SEED:
     TRANDB_SEED={{ SEED }} just cluster-sim 1 random_faults
 
 # Run all layers of the tests for about SECONDS and report; a SEED repeats what can be repeated; `--only LAYER` chooses
+[group('simulations and searches')]
 soak SECONDS="3600" *ARGUMENTS:
     {{ build_as_for_tests }} --profile checked --bin trandb-soak
     {{ target_dir }}/checked/trandb-soak {{ SECONDS }} {{ ARGUMENTS }}
@@ -239,38 +338,23 @@ soak SECONDS="3600" *ARGUMENTS:
 alias prove := soak
 
 # Run the tests that need only Rust, and print what they cover; fails where a crate is under 90 %
+[group('tests of the tests')]
 coverage:
     .ci/coverage 90 common engine database local http security server client
 
 # Run the locks of the server under thousands of schedules; NAME picks scenarios
+[group('single suites')]
 interleavings *NAME:
     cargo test --workspace --locked --features trandb-http/shuttle --test interleavings -- {{ NAME }}
 
 # Upgrade a cluster under load from the release at COMMIT, downgrade it, and upgrade it again
+[group('single suites')]
 upgrade-test COMMIT=last_release: (_release-server COMMIT) _programs
     TRANDB_PREVIOUS=$(realpath {{ previous }}/trandb-server-{{ COMMIT }}) \
         {{ integration }} --ignored --nocapture cluster::upgrade::previous_release
 
-# Builds the server of the release at COMMIT, unless it exists
-_release-server COMMIT:
-    [ -x {{ previous }}/trandb-server-{{ COMMIT }} ] || just _build-release-server {{ COMMIT }}
-
-# The release shares our compiled dependencies, so it gets our settings for them, and the features of all its tests.
-_build-release-server COMMIT: (_release-source COMMIT)
-    #!/usr/bin/env bash
-    set -euo pipefail
-    ours=$(realpath {{ target_dir }}) manifest={{ previous }}/source/Cargo.toml
-    sed -i.released '/^\[profile/,$d' $manifest
-    sed -n '/^\[profile/,$p' Cargo.toml | grep -v '^trandb-' >>$manifest
-    cd {{ previous }}/source
-    # As in .cargo/config.toml. Cargo would add up the flags of the release's file and of ours.
-    export RUSTFLAGS=${RUSTFLAGS---cfg tokio_unstable}
-    # Cargo would take the release's own crates for ours, and overwrite them. A wrapper gives them other file names.
-    RUSTC_WORKSPACE_WRAPPER=env CARGO_BUILD_BUILD_DIR=$ours CARGO_INCREMENTAL=0 \
-        cargo build --workspace --locked --bin trandb-server --examples --target-dir ..
-    cp ../debug/trandb-server ../trandb-server-{{ COMMIT }}
-
 # Fail if a public item of the last release is gone or has changed; `just semver` checks more, in minutes
+[group('single suites')]
 public-items:
     RUSTDOC={{ justfile_directory() }}/integration-tests/tests/public_items/rustdoc \
         RUSTDOCFLAGS="-Z unstable-options --output-format json" CARGO_BUILD_BUILD_DIR={{ target_dir }} \
@@ -278,6 +362,7 @@ public-items:
     {{ integration }} --ignored --nocapture public_items::
 
 # Fail if a program that uses the libraries of COMMIT would no longer compile
+[group('publishing')]
 semver COMMIT=last_release:
     command -v cargo-semver-checks >/dev/null || cargo install --locked --version 0.51.0 cargo-semver-checks
     cargo semver-checks --baseline-rev {{ COMMIT }} --release-type minor --default-features \
@@ -285,15 +370,18 @@ semver COMMIT=last_release:
         {{ if COMMIT == first_release { "" } else { "-p trandb-verify -p trandb-testcontainers" } }}
 
 # Break the product in a sample of small ways, and print the share that the tests catch; `just mutants engine --sample 100`, `just mutants --since main`
+[group('tests of the tests')]
 mutants *ARGUMENTS:
     command -v cargo-mutants >/dev/null || cargo install --locked --version 27.1.0 cargo-mutants
     just planted --only mutants --woven-only --mutants "$@"
 
 # Explore the large models of transactions, some minutes each
+[group('simulations and searches')]
 prove-transactions:
     cargo test --profile checked -p trandb-engine --test engine -- --ignored --nocapture transactions::model::
 
 # Fuzz every target with RUNS inputs, the same ones each time; a finding is kept in fuzz/artifacts
+[group('simulations and searches')]
 fuzz RUNS="10000": _fuzz-targets
     #!/usr/bin/env bash
     set -euo pipefail
@@ -318,16 +406,13 @@ _fuzz-target TARGET FOUND *FLAGS:
         -seed_inputs="$stored" -timeout=60 -print_final_stats=1 -verbosity=0 "$@"
 
 # Plant bugs into a copy of the code and fail if a test misses one; `just planted --list`: which
+[group('tests of the tests')]
 planted *ARGUMENTS:
     {{ build_as_for_tests }} --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
 
-# Plant ten bugs of the engine, always the same ones; only the engine is built
-planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-delete" "expiry-passes-a-lock" \
-    "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
-    "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
-
 # Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`
+[group('benchmarks')]
 bench *FLAGS:
     @case "${1-}" in clients | client-failover) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
 
@@ -344,6 +429,7 @@ _bench-client-failover *FLAGS: _static-binary _python-client
         --rust-driver {{ target_dir }}/debug/trandb-driver "$@"
 
 # Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
+[group('benchmarks')]
 bench-peers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench peers "$@"
 
@@ -353,6 +439,7 @@ _bench-build: _static-binary
 
 # Build the image `trandb` from static binaries made on this machine (needs Docker)
 [linux]
+[group('build and run')]
 image: _static-binary
     docker/build-image {{ shipped }} trandb trandb:test
 
@@ -362,13 +449,24 @@ _test-image: _programs
 
 # Build the image `trandb`; Docker compiles its Linux binaries (needs the internet)
 [macos]
+[group('build and run')]
 image:
     docker build --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)" -t trandb -t trandb:test -f docker/Dockerfile .
+
+# Runs COMMAND with the shipped server in the variable TRANDB_SERVER
+_with-shipped-server *COMMAND: _static-binary
+    TRANDB_SERVER={{ quote(absolute_path(shipped / "trandb-server")) }} "$@"
 
 _static-binary TARGET=host *FLAGS:
     {{ build_as_shipped }} -p trandb-server -p trandb-cli --target "$@"
 
+# The suites before a tag; like `release-check`, it continues where it stopped
+[group('publishing')]
+publish-check *FLAGS:
+    @{{ checks }} publish-check "$@"
+
 # Build archives and Debian packages for Linux into target/dist (needs Debian or Ubuntu); `just dist amd64`: only these
+[group('publishing')]
 dist *ARCHITECTURES="amd64 arm64":
     #!/usr/bin/env bash
     set -euo pipefail
@@ -404,71 +502,47 @@ _rust-target TARGET:
     [ -d "$(rustc --print target-libdir --target {{ TARGET }})" ] || rustup target add {{ TARGET }}
 
 # Build the files of `just dist`, and install them in clean containers (needs Docker and root)
+[group('publishing')]
 dist-test *ARCHITECTURES="amd64 arm64": (dist ARCHITECTURES) _dist-test
 
 _dist-test *ARGUMENTS: (_python-tools "dist-test" "--requirement docker/dist/tests/requirements.txt")
     .ci/install-packages lintian mmdebstrap
     docker/dist/tests/base-image
-    {{ dist_tools }}/dist-test/bin/ruff check --no-cache docker/dist/tests
     TRANDB_DIST={{ absolute_path(target_dir / "dist") }} \
         {{ dist_tools }}/dist-test/bin/python -B -m pytest -p no:cacheprovider --quiet docker/dist/tests "$@"
 
 # Run the contract against the server for arm64, under qemu-user
+[group('publishing')]
 arm64-test: (_static-programs "arm64" "aarch64")
     .ci/install-packages qemu-user
     TRANDB_ARM64_SERVER={{ absolute_path(target_dir / "aarch64-unknown-linux-gnu/shipped/trandb-server") }} \
         {{ integration }} --ignored contract::arm64::
 
 # Check on Linux that all crates and tests compile for macOS; FLAGS go to `cargo check`
+[group('publishing')]
 macos-check *FLAGS: (_rust-target "aarch64-apple-darwin") (_python-tools "zig" "cargo-zigbuild==0.24.0 ziglang==0.17.0")
     # zig compiles the parts in C.
     PATH={{ dist_tools }}/zig/bin:$PATH \
         cargo-zigbuild check --workspace {{ all_targets }} --locked --target aarch64-apple-darwin "$@"
-
-# Check the release workflow and its scripts (needs micromamba, or actionlint and shellcheck)
-workflow-check:
-    #!/usr/bin/env bash
-    set -euo pipefail
-    PATH={{ dist_tools }}/linters/bin:$PATH
-    hash actionlint shellcheck 2>/dev/null || micromamba create --quiet --yes --prefix {{ dist_tools }}/linters \
-        --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
-    actionlint
-    shellcheck .ci/{install-packages,run,summary,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
-        docker/dist/{image,pack,tests/base-image}
 
 _python-tools NAME PINS:
     [ -x {{ dist_tools }}/{{ NAME }}/bin/pip ] || python3 -m venv {{ dist_tools }}/{{ NAME }}
     {{ dist_tools }}/{{ NAME }}/bin/pip install --quiet --disable-pip-version-check --only-binary :all: --no-compile {{ PINS }}
 
 # Check the AWS stack and the Helm chart; FLAGS go to pytest
-cloud-test *FLAGS: _cloud-tools
-    {{ in_cloud }} ruff format --no-cache --check && ruff check --no-cache && mypy --cache-dir /dev/null
+[group('single suites')]
+cloud-test *FLAGS: _lint-cloud _cloud-tools
     {{ in_cloud }} pytest --quiet --ignore tests/rehearsal "$@"
 
 # Rehearse updates, crashes, scaling and a restore with the settings of both templates (needs Docker)
-rehearsal *FLAGS: image
-    just _rehearsal "$@"
-
-_rehearsal *FLAGS: _cloud-tools
+[group('single suites')]
+rehearsal *FLAGS: image _cloud-tools
     {{ in_cloud }} pytest --quiet tests/rehearsal "$@"
 
-_cloud-tools:
-    @.ci/install-cloud-tools {{ quote(cloud_tools) }}
-
-# Check format, lints, docs and dependencies; never writes to the tree
-verify:
-    cargo fmt --all --check
-    cargo clippy --workspace {{ all_targets }} --locked -- -D warnings
-    cargo clippy --workspace {{ simulations }} --locked -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked --lib --bins --examples
-    cargo deny --workspace check --hide-inclusion-graph licenses bans sources
-
-# Repair what can be repaired by itself: format and simple lints
-fix:
-    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ all_targets }}
-    cargo clippy --fix --allow-dirty --allow-staged --workspace {{ simulations }}
-    cargo fmt --all
+_cloud-tools *FLAGS:
+    @.ci/install-cloud-tools {{ quote(cloud_tools) }} "$@"
 
 # Check the dependencies against the RustSec advisories (needs the internet)
+[group('publishing')]
 audit:
     cargo deny --workspace check --hide-inclusion-graph advisories

@@ -12,7 +12,8 @@ import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-BINARIES = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
+BUILT_SERVER = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/trandb-server"
+BINARIES = Path(os.environ.get("TRANDB_SERVER") or BUILT_SERVER).parent
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("TRANDB_")}
 # Only a failing test waits this long.
 TIMEOUT_SECONDS = 60

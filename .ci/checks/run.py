@@ -1,0 +1,121 @@
+"""One run of some suites in the cache's tree, and its report."""
+
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable
+from functools import cached_property
+from pathlib import Path
+
+import rules
+from cache import Cache
+from jobs import Job, Result
+from suites import BUILD, Suite, Suites
+
+SLOWEST_TESTS_SHOWN = 20
+
+FOREIGN_VARIABLES = re.compile(
+    r"TRANDB_(?!HISTORIES$)|PROPTEST_|INSTA_|GIT_|RUSTFLAGS$|CARGO_(TARGET_DIR$|BUILD_(TARGET|BUILD)_DIR$|PROFILE_)"
+)
+"""Variables that would change the seeds, the build or the repository of a check."""
+
+
+def run_rustc(*arguments: str) -> str:
+    return subprocess.run(["rustc", *arguments], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+class Run:
+    def __init__(self, suites: Suites, cache: Cache) -> None:
+        self._suites = suites
+        self._cache = cache
+        self._began = time.monotonic()
+        self._results: list[Result] = []
+        self._problems: list[str] = []
+        self._starters = cache.logs / "starters.txt"
+        self._starters.write_text("")
+        host = run_rustc("--print", "host-tuple").upper().replace("-", "_")
+        self._environment = {name: value for name, value in os.environ.items() if not FOREIGN_VARIABLES.match(name)} | {
+            "CARGO_INCREMENTAL": "0",
+            "CARGO_TERM_COLOR": "never",
+            "CARGO_TERM_QUIET": "false",
+            f"CARGO_TARGET_{host}_RUNNER": str(cache.tree / ".ci/timed-test"),
+            "PROCESS_STARTERS": str(self._starters),
+        }
+
+    @property
+    def has_passed(self) -> bool:
+        return not self._problems
+
+    @cached_property
+    def _build(self) -> rules.Build:
+        return rules.Build.inspect(self._cache.tree, self._environment)
+
+    def execute(self, suites: list[Suite], on_result: Callable[[Result], None] = lambda _: None) -> None:
+        """Runs the suites in their order. Only a failed build keeps the later ones from running."""
+        jobs: list[Job] = []
+        try:
+            for suite in suites:
+                jobs.append(Job(suite, self._cache.tree, self._cache.logs / f"{suite.name}.log", self._environment))
+                if not suite.background:
+                    result = self._finish(jobs[-1], jobs)
+                    on_result(result)
+                    if suite.name == BUILD and result.problems:
+                        return
+            for job in jobs:
+                if job.suite.background:
+                    on_result(self._finish(job, jobs))
+        finally:
+            for job in jobs:
+                job.stop()
+
+    def _finish(self, job: Job, others: list[Job]) -> Result:
+        suite = job.suite
+        print(f"\n=== {suite.name}: {suite.about}", flush=True)
+        result = job.follow(others)
+        if suite.tier == "gate" and self._suites.follows_build(suite):
+            result.problems += rules.find_compilations(result.output)
+        if suite.name == BUILD and not result.problems:
+            self._problems += rules.find_unclaimed_tests(self._suites, self._build.ignored_tests)
+        if suite.ignored and not result.problems:
+            result.problems += rules.find_skipped_tests(suite, self._build.ignored_tests, result.output)
+        print(f"=== {suite.name}: {'FAILED' if result.problems else 'passed'} after {result.seconds:.0f} s", flush=True)
+        if result.problems:
+            self._problems.append(f"{suite.name}: {'; '.join(result.problems)}. To repeat it: just suite {suite.name}")
+        self._results.append(result)
+        return result
+
+    def check_ceilings(self) -> None:
+        """Holds the work of the whole gate against its ceilings. The counts mean nothing if a suite has not run."""
+        if len(self._results) < len(self._suites.of_tier("gate")):
+            return
+        counts = rules.count_work(self._build, [result.output for result in self._results], self._starters)
+        print("\nThe largest test executables:")
+        for source, size in sorted(self._build.code_bytes.items(), key=lambda item: -item[1])[:5]:
+            print(f"{size >> 20:5} MiB  {source}")
+        print(f"\n{'count':>10} {'ceiling':>10}")
+        for name, ceiling in self._suites.ceilings.items():
+            print(f"{counts[name]:10} {ceiling:10}  {name}")
+        self._problems += rules.find_excess(counts, self._suites.ceilings)
+
+    def report(self) -> None:
+        output = "\n".join(result.output for result in self._results)
+        timed = re.findall(r"^test (\S+) \.\.\. .*<([0-9.]+)s>$", output, re.MULTILINE)
+        if timed:
+            print("\nThe slowest tests:")
+        for test, seconds in sorted(timed, key=lambda pair: -float(pair[1]))[:SLOWEST_TESTS_SHOWN]:
+            print(f"{float(seconds):5.0f} s  {test}")
+        print(f"\n{'time':>7} {'CPU':>7}")
+        for result in self._results:
+            failed = "  FAILED" if result.problems else ""
+            print(f"{result.seconds:5.0f} s {result.cpu_seconds:5.0f} s  {result.suite.name}{failed}")
+        print(f"\n=== {'Passed' if self.has_passed else 'FAILED'} after {time.monotonic() - self._began:.0f} s")
+        for problem in self._problems:
+            print(problem)
+        if self._problems:
+            print(f"The logs are in {self._cache.logs}. The tests ran in {self._cache.tree}.")
+
+
+def add_cargo_programs_to_path() -> None:
+    programs = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "bin"
+    os.environ["PATH"] = f"{programs}{os.pathsep}{os.environ['PATH']}"

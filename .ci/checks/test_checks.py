@@ -1,0 +1,241 @@
+"""The checks as a developer calls them, on a small repository with one Rust test executable."""
+
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+TESTS = """
+#[test] fn quick() {}
+#[test] #[ignore] fn slow() {}
+"""
+
+SUITES = """
+inputs = ["code"]
+
+[ceilings]
+simulated_ticks = 100
+tests_with_processes = 2
+
+[suites.build]
+tier = "gate"
+about = ""
+run = "echo build >>$CALLS"
+
+[suites.simulation]
+tier = "gate"
+about = ""
+run = "echo simulated 60 ticks; echo a >>$PROCESS_STARTERS; echo a >>$PROCESS_STARTERS; bash simulation.sh"
+background = true
+
+[suites.tests]
+tier = "gate"
+about = ""
+run = "echo tests >>$CALLS; bash tests.sh"
+
+[suites.first]
+tier = "release"
+about = ""
+inputs = ["docs"]
+run = "echo first >>$CALLS; $EXECUTABLE --ignored {ignored}"
+ignored = ["slow"]
+
+[suites.second]
+tier = "release"
+about = ""
+run = "echo second >>$CALLS; bash second.sh"
+"""
+
+
+class Repository:
+    def __init__(self, folder, executable):
+        self.root = folder / "checkout"
+        self.tree = folder / "cache/trandb/checks/tree"
+        self.log = folder / "calls"
+        self.environment = os.environ | {
+            "XDG_CACHE_HOME": str(folder / "cache"),
+            "CALLS": str(self.log),
+            "EXECUTABLE": str(executable),
+        }
+        shutil.copytree(Path(__file__).parent, self.root / ".ci/checks")
+        built = {"executable": str(executable), "profile": {"test": True}, "target": {"src_path": f"{self.tree}/a.rs"}}
+        self.write("justfile", f"_compile-tests *FLAGS:\n    @echo '{json.dumps(built)}'\n")
+        self.write(".ci/suites.toml", SUITES)
+        self.write(".gitignore", "/target\n")
+        for name in [".ci/install-tools", "code/a", "code2", "docs/a", "simulation.sh", "tests.sh", "second.sh"]:
+            self.write(name, "#!/bin/sh\n")
+        (self.root / ".ci/install-tools").chmod(0o755)
+        for command in ["init", "add .", "-c user.name=a -c user.email=a@example.com commit -m a"]:
+            subprocess.run(["git", *command.split()], cwd=self.root, check=True, capture_output=True)
+
+    def write(self, name, text):
+        (self.root / name).parent.mkdir(exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def edit_suites(self, old, new):
+        assert old in SUITES
+        self.write(".ci/suites.toml", SUITES.replace(old, new))
+
+    def start(self, *arguments):
+        self.log.write_text("")
+        command = [sys.executable, "-B", self.root / ".ci/checks", *arguments]
+        return subprocess.Popen(
+            command, env=self.environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        )
+
+    def run(self, *arguments, code=0):
+        process = self.start(*arguments)
+        output, _ = process.communicate()
+        assert process.returncode == code, output
+        return output
+
+    def calls(self):
+        return self.log.read_text().split()
+
+    def status(self, code):
+        return [line[:10].strip() for line in self.run("release-check", "--status", code=code).splitlines()]
+
+
+@pytest.fixture(scope="session")
+def executable(tmp_path_factory):
+    path = tmp_path_factory.mktemp("build") / "tests"
+    subprocess.run(["rustc", "--test", "-o", path, "-"], input=TESTS, text=True, check=True)
+    return path
+
+
+@pytest.fixture
+def repository(tmp_path, executable):
+    return Repository(tmp_path, executable)
+
+
+def test_gate_keeps_builds_and_no_verdict(repository):
+    repository.write("tests.sh", "mkdir -p target; echo run >>target/built; test ! -e stray; touch stray")
+    repository.run("check")
+    written = (repository.tree / "code/a").stat().st_mtime_ns
+    os.utime(repository.root / "code/a")
+    repository.run("check")
+    assert repository.calls() == ["build", "tests"]
+    assert (repository.tree / "target/built").read_text() == "run\nrun\n"
+    assert (repository.tree / "code/a").stat().st_mtime_ns == written
+    assert not (repository.root / "target").exists()
+
+
+def test_copy_follows_uncommitted_changes(repository):
+    repository.run("suite", "build")
+    repository.write("code/a", "changed")
+    (repository.root / "code/link").symlink_to("a")
+    (repository.root / "code2").unlink()
+    repository.write("code2/now-a-folder", "")
+    shutil.rmtree(repository.root / "docs")
+    repository.write("docs", "now a file")
+    (repository.root / "tests.sh").chmod(0o755)
+    repository.run("suite", "build")
+    compare = ["diff", "-r", "--no-dereference", "-x", ".git", repository.root, repository.tree]
+    assert subprocess.run(compare).returncode == 0
+    assert os.access(repository.tree / "tests.sh", os.X_OK)
+
+
+def test_seeds_of_the_environment_do_not_reach_a_suite(repository):
+    repository.environment |= {"TRANDB_SEEDS": "1", "PROPTEST_CASES": "1", "CARGO_TARGET_DIR": "elsewhere"}
+    repository.write("tests.sh", 'test -z "$TRANDB_SEEDS$PROPTEST_CASES$CARGO_TARGET_DIR"')
+    repository.run("check")
+
+
+@pytest.mark.parametrize(
+    ("file", "script", "problem"),
+    [
+        ("tests.sh", "exit 3", "tests: exit code 3. To repeat it: just suite tests"),
+        ("simulation.sh", "exit 3", "simulation: exit code 3"),
+        ("tests.sh", "echo '   Compiling some-crate v0.1.0'", "compiled after the build: some-crate"),
+        ("tests.sh", "echo simulated 41 ticks", "simulated_ticks is 101"),
+        ("tests.sh", "printf 'b\\nc\\n' >>$PROCESS_STARTERS", "tests_with_processes is 3"),
+        ("simulation.sh", ": >$PROCESS_STARTERS", "tests_with_processes is 0"),
+    ],
+)
+def test_gate_fails(repository, file, script, problem):
+    repository.write(file, script)
+    assert problem in repository.run("check", code=1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [
+        ('ignored = ["slow"]', "", "the ignored test slow belongs to no suite"),
+        ('["slow"]', '["slow", "gone"]', "no ignored test matches 'gone'"),
+        ("[ceilings]", "[ceilings]\ntest_code_mib = -1", "test_code_mib is "),
+    ],
+)
+def test_gate_judges_the_list(repository, old, new, problem):
+    repository.edit_suites(old, new)
+    assert problem in repository.run("check", code=1)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [('"release"', '"relase"', "the tier of first"), ('["docs"]', '["doc"]', "doc of"), ("ignored =", "x =", "'x'")],
+)
+def test_wrong_list_is_refused(repository, old, new, problem):
+    repository.edit_suites(old, new)
+    assert problem in repository.run("check", code=2)
+
+
+def test_failed_build_ends_the_gate(repository):
+    repository.edit_suites("echo build >>$CALLS", "false")
+    repository.run("check", code=1)
+    assert repository.calls() == []
+
+
+def test_suite_must_run_the_tests_that_it_claims(repository):
+    repository.edit_suites("--ignored {ignored}", "{ignored}")
+    assert "first: slow did not run" in repository.run("suite", "first", code=1)
+
+
+def test_release_check_repeats_only_what_has_changed(repository):
+    assert repository.status(code=1) == ["never run", "never run"]
+    repository.run("release-check")
+    assert repository.status(code=0) == ["passed", "passed"]
+    repository.write("code2", "no input")
+    repository.run("release-check")
+    assert repository.calls() == []
+    repository.write("docs/new", "")
+    assert repository.status(code=1) == ["stale", "passed"]
+    repository.run("release-check")
+    assert repository.calls() == ["build", "first"]
+    repository.edit_suites("bash second.sh", "true")
+    assert repository.status(code=1) == ["passed", "stale"]
+    repository.write("code/a", "changed")
+    assert repository.status(code=1) == ["stale", "stale"]
+
+
+def test_failure_replaces_an_earlier_pass(repository):
+    repository.run("release-check")
+    repository.write("second.sh", "exit 1")
+    repository.run("suite", "second", code=1)
+    assert repository.status(code=1) == ["passed", "failed"]
+    repository.run("release-check", code=1)
+    assert repository.calls() == ["build", "second"]
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_release_check_ends_its_suite_and_continues_later(repository, number):
+    repository.write("second.sh", "echo $$ >>$CALLS; exec sleep 600")
+    process = repository.start("release-check")
+    while len(repository.calls()) < 4:
+        assert process.poll() is None
+        time.sleep(0.02)
+    sleeper = int(repository.calls()[3])
+    process.send_signal(number)
+    process.communicate()
+    assert process.returncode == 130
+    with pytest.raises(ProcessLookupError):
+        os.kill(sleeper, 0)
+    assert repository.status(code=1) == ["passed", "never run"]
+    repository.write("second.sh", "")
+    repository.run("release-check")
+    assert repository.calls() == ["build", "second"]
