@@ -13,19 +13,20 @@ use std::{
 use crate::{
     bug::Origin,
     builder::Builder,
-    cargo::{Binaries, Step},
-    named::{self, Baseline},
+    cargo::{Binaries, Step, needs_programs},
+    named,
     parallel::{self, lock},
     plan::{Entry, Form},
     report::{Report, Row, Verdict},
     search::{Attempt, Search, Target},
     survey::{self, Measure, Reuse, Survey},
+    test_run::TestResult,
 };
 
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) jobs: usize,
-    pub(crate) repeats: u32,
+    pub(crate) repeats: Option<u32>,
     pub(crate) budget: Duration,
     pub(crate) is_woven_only: bool,
     pub(crate) survey_file: PathBuf,
@@ -142,12 +143,12 @@ impl<'a> Campaign<'a> {
     /// The verdict of the test that a bug names. `None` asks for a search.
     fn test_named(&self, binaries: &Binaries, entry: &Entry) -> Option<Verdict> {
         let (bug, test) = (&entry.bug, entry.bug.found_by.as_ref()?);
+        let run = |seeds| named::run(binaries, test, Some(&bug.name), seeds);
         if !may_search(entry) {
-            return Some(named::test(binaries, bug, test, self.settings.repeats));
+            return Some(named::judge(bug, self.settings.repeats, run));
         }
         if bug.seeds_max.is_some() || bug.uses_simulated_network() {
-            let verdict = named::test(binaries, bug, test, self.settings.repeats);
-            return verdict.with_failures_only();
+            return named::judge(bug, self.settings.repeats, run).with_failures_only();
         }
         // A bug that is not woven cannot be turned off for a measure, but the survey is complete then.
         let measure = match &self.tests {
@@ -183,20 +184,16 @@ impl<'a> Campaign<'a> {
     fn check_baseline(&self, binaries: &Binaries, entries: &[&'a Entry]) {
         let mut found = entries.to_vec();
         found.retain(|entry| self.is_found_by_name(entry));
-        let mut baseline = Baseline::new();
-        for Entry { bug, .. } in &found {
-            if let (Some(test), Some(row)) = (&bug.found_by, lock(&self.report).row(bug)) {
-                let seeds = baseline.entry(test).or_default();
-                *seeds = (*seeds).max(named::baseline_seeds(bug, &row.verdict));
-            }
-        }
-        let baseline: Vec<_> = baseline.into_iter().collect();
-        parallel::for_each(self.settings.jobs, &baseline, |&(test, seeds)| {
-            let Some(result) =
-                named::baseline_failure(binaries, test, seeds, self.settings.repeats)
-            else {
+        let verdicts = found.iter().filter_map(|Entry { bug, .. }| {
+            let verdict = lock(&self.report).row(bug)?.verdict.clone();
+            Some((bug.found_by.as_ref()?, verdict))
+        });
+        let controls = named::control_runs(verdicts);
+        parallel::for_each(self.settings.jobs, &controls, |&(test, seeds)| {
+            let result = named::run(binaries, test, None, seeds);
+            if result == TestResult::Passed {
                 return eprintln!("passes without a bug: {test}");
-            };
+            }
             for entry in found
                 .iter()
                 .filter(|entry| entry.bug.found_by.as_ref() == Some(test))
@@ -241,8 +238,8 @@ impl<'a> Campaign<'a> {
         let named = entries
             .iter()
             .filter_map(|entry| entry.bug.found_by.as_ref());
-        let needs_programs = needs_all || named.clone().any(|test| cargo.needs_programs(test));
-        let programs = needs_programs.then(|| cargo.programs());
+        let starts_programs = needs_all || named.clone().any(needs_programs);
+        let programs = starts_programs.then(|| cargo.programs());
         // `all_tests` lacks the simulated clusters.
         let all = needs_all.then(Step::all_tests);
         let steps = [programs, all, cargo.tests(named)];

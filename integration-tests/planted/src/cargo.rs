@@ -20,10 +20,10 @@ use crate::{
     working_copy,
 };
 
-/// Cargo identifies a workspace crate by its path in the workspace and its profile. With the same
-/// profile, the next build of the repository would reuse a crate with a planted bug. The working copy
-/// therefore has a level of debug information that nothing else uses. Dependencies have none, and are shared.
-const PROFILE: (&str, &str) = ("CARGO_PROFILE_DEV_DEBUG", "line-directives-only");
+/// Cargo identifies a workspace crate by its path in the workspace, so the next build of the repository would reuse a
+/// crate with a planted bug. A wrapper of the compiler gives the working copy's crates other file names. Dependencies
+/// have no wrapper, and are shared.
+const WRAPPER: (&str, &str) = ("RUSTC_WORKSPACE_WRAPPER", "env");
 
 /// One call of cargo.
 #[derive(Debug)]
@@ -75,6 +75,11 @@ impl Binaries {
     }
 }
 
+/// Whether the test may start the programs of another package. Cargo itself builds those of its own.
+pub(crate) fn needs_programs(test: &TestId) -> bool {
+    test.package.ends_with("-tests") && !test.uses_simulated_network()
+}
+
 impl Cargo {
     /// `copy` must have been written.
     pub(crate) fn new(root: &Path, copy: &Path) -> anyhow::Result<Self> {
@@ -113,15 +118,6 @@ impl Cargo {
             }
         }
         step
-    }
-
-    /// Whether the test may start the programs of another package. Cargo itself builds those of its own.
-    pub(crate) fn needs_programs(&self, test: &TestId) -> bool {
-        let mut packages = self.packages.iter();
-        !test.uses_simulated_network()
-            && packages.any(|(package, folder)| {
-                *package.name == test.package && folder.starts_with("integration-tests")
-            })
     }
 
     /// Builds the binaries of those of these tests that have one.
@@ -190,7 +186,7 @@ impl Cargo {
             .args(&step.arguments)
             // With a single package, dependencies would get other features and be built again.
             .args(["--workspace", "--locked", "--message-format=json"])
-            .env(PROFILE.0, PROFILE.1)
+            .env(WRAPPER.0, WRAPPER.1)
             .env("CARGO_TARGET_DIR", self.artifact_dir())
             .env("CARGO_BUILD_BUILD_DIR", self.root.join(target));
         command

@@ -66,9 +66,10 @@ struct Arguments {
     /// Draws the sample
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Number of runs for named tests that draw from a seed, each with another seed
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
-    repeats: u32,
+    /// Search this many times for each bug whose test draws from a seed, each time from another first seed
+    /// [default: the gate's seeds, and one search if they miss the bug]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    repeats: Option<u32>,
     /// Time of the search for each bug
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     budget: u64,
@@ -76,7 +77,7 @@ struct Arguments {
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     survey_timeout: u64,
     /// Number of tests that run at a time
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, default_value_t = parallel::cores())]
     jobs: usize,
     /// Skip the bugs that need a build of their own
     #[arg(long)]
@@ -237,6 +238,18 @@ mod tests {
             violations.join("\n  ")
         );
         assert!(bugs.len() >= 20, "only {} bugs", bugs.len());
+    }
+
+    /// A bug that needs a build of its own adds minutes to each run.
+    #[test]
+    fn every_patch_changes_only_bodies_of_functions() {
+        let root = working_copy::repository_root();
+        let plan = Plan::new(root, bug::all(root).unwrap());
+        let unwoven = plan.entries.iter().filter_map(|entry| match &entry.form {
+            Form::Alone(why) | Form::Unviable(why) => Some(format!("{}: {why}", entry.bug.name)),
+            Form::Woven(_) | Form::Stale(_) => None,
+        });
+        assert_eq!(unwoven.collect::<Vec<_>>(), [""; 0]);
     }
 
     /// It fails as soon as a module of tests moves. Only a run of the bugs shows that the tests themselves exist.

@@ -7,7 +7,7 @@ use comfy_table::{Table, presets::ASCII_MARKDOWN};
 
 use crate::{
     bug::{Bug, Origin, TestId},
-    test_run::TestResult,
+    test_run::{Seeds, TestResult},
 };
 
 /// The results of all bugs, by name.
@@ -27,10 +27,12 @@ pub(crate) struct Row<'a> {
 
 #[derive(Debug, Clone)]
 pub(crate) enum Verdict {
-    /// The runs of the test that the bug names, one per seed.
+    /// The runs of the test that the bug names.
     Named {
-        runs: Vec<TestResult>,
+        runs: Vec<(Seeds, TestResult)>,
         is_seeded: bool,
+        /// The test has passed with the gate's seeds. That run is not among `runs`.
+        is_missed_by_gate: bool,
     },
     /// A search has found it with this test.
     Found(TestId, TestResult),
@@ -61,28 +63,45 @@ impl Verdict {
 
     /// Keeps the runs of a named test that have failed, if there are any.
     pub(crate) fn with_failures_only(self) -> Option<Self> {
-        let Self::Named { mut runs, .. } = self else {
+        let Self::Named {
+            mut runs,
+            is_missed_by_gate,
+            ..
+        } = self
+        else {
             return None;
         };
-        runs.retain(|run| matches!(run, TestResult::Failed(_)));
-        let is_seeded = *runs.first()? != TestResult::Failed(None);
-        Some(Self::Named { runs, is_seeded })
+        runs.retain(|(_, run)| matches!(run, TestResult::Failed(_)));
+        let is_seeded = runs.first()?.1 != TestResult::Failed(None);
+        Some(Self::Named {
+            runs,
+            is_seeded,
+            is_missed_by_gate,
+        })
+    }
+
+    fn is_missed_by_gate(&self) -> bool {
+        matches!(self, Self::Named { is_missed_by_gate, .. } if *is_missed_by_gate)
     }
 
     /// The first run that did not find the bug. A test with seeds must also report their number.
     fn first_miss(&self) -> Option<&TestResult> {
-        let Self::Named { runs, is_seeded } = self else {
+        let Self::Named {
+            runs, is_seeded, ..
+        } = self
+        else {
             return None;
         };
         runs.iter()
+            .map(|(_, run)| run)
             .find(|run| !matches!(run, TestResult::Failed(seeds) if seeds.is_some() == *is_seeded))
     }
 
     /// The number of seeds until the bug was found: median and maximum of all runs.
-    pub(crate) fn seeds_median_and_max(&self) -> Option<(u32, u32)> {
+    fn seeds_median_and_max(&self) -> Option<(u32, u32)> {
         let runs = match self {
-            Self::Named { runs, .. } => runs,
-            Self::Found(_, run) => std::slice::from_ref(run),
+            Self::Named { runs, .. } => runs.iter().map(|(_, run)| run).collect(),
+            Self::Found(_, run) => vec![run],
             _ => return None,
         };
         let mut seeds: Vec<u32> = runs
@@ -104,6 +123,9 @@ impl fmt::Display for Verdict {
         let first_line = |text: &str| text.lines().next().unwrap_or_default().to_owned();
         match self {
             Self::Named { .. } => match self.first_miss() {
+                None if self.is_missed_by_gate() => {
+                    f.write_str("found, but not by the gate's seeds")
+                }
                 None => f.write_str("found"),
                 Some(TestResult::Passed) => f.write_str("SURVIVED"),
                 Some(TestResult::Failed(_)) => f.write_str("FOUND WITHOUT A NUMBER OF SEEDS"),
@@ -136,6 +158,7 @@ impl fmt::Display for Verdict {
             Self::NotTested(why) => write!(f, "NOT TESTED: {}", first_line(why)),
         }?;
         match self.seeds_median_and_max() {
+            Some((median, most)) if median == most => write!(f, ", after {most} seeds"),
             Some((median, most)) => write!(f, ", after {median} seeds (median; maximum {most})"),
             None => Ok(()),
         }
@@ -311,10 +334,12 @@ impl fmt::Display for Report<'_> {
         }
         write!(f, "{}", self.shares())?;
         for row in self.rows.values() {
-            if matches!(
-                row.verdict,
-                Verdict::Survived { .. } | Verdict::NotReached | Verdict::Skipped(_)
-            ) {
+            if row.verdict.is_missed_by_gate()
+                || matches!(
+                    row.verdict,
+                    Verdict::Survived { .. } | Verdict::NotReached | Verdict::Skipped(_)
+                )
+            {
                 write!(f, "\n- {row}")?;
             }
         }
@@ -326,12 +351,20 @@ impl fmt::Display for Report<'_> {
 mod tests {
     use super::*;
 
+    fn named(runs: Vec<TestResult>, is_seeded: bool) -> Verdict {
+        Verdict::Named {
+            runs: runs.into_iter().map(|run| (Seeds::GATE, run)).collect(),
+            is_seeded,
+            is_missed_by_gate: false,
+        }
+    }
+
     fn is_found(bug: &Bug, runs: Vec<TestResult>) -> bool {
         let mut report = Report::default();
         let is_seeded = bug.seeds_max.is_some();
         report.add(Row {
             bug,
-            verdict: Verdict::Named { runs, is_seeded },
+            verdict: named(runs, is_seeded),
             duration: Duration::ZERO,
         });
         report.check_all_found().is_ok()
@@ -360,10 +393,7 @@ mod tests {
         let runs = [3, 9, 1]
             .map(|seeds| TestResult::Failed(Some(seeds)))
             .into();
-        let verdict = Verdict::Named {
-            runs,
-            is_seeded: true,
-        };
+        let verdict = named(runs, true);
         assert_eq!(verdict.seeds_median_and_max(), Some((3, 9)));
     }
 

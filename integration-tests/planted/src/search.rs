@@ -16,7 +16,7 @@ use crate::{
     parallel::lock,
     report::Verdict,
     survey::Measure,
-    test_run::{Observation, Run, TestResult},
+    test_run::{Observation, Run, Seeds, TestResult},
 };
 
 /// A test hangs after this many times its usual duration, and [`TIMEOUT_SLACK`].
@@ -104,7 +104,7 @@ impl Search {
             observe(Run {
                 test,
                 bug,
-                seeds: None,
+                seeds: Seeds::GATE,
                 timeout,
             })
         };

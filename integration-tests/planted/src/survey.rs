@@ -19,7 +19,7 @@ use crate::{
     cargo::Binaries,
     hash::stable_hash,
     parallel::{self, lock},
-    test_run::{self, Run, TestResult},
+    test_run::{self, Run, Seeds, TestResult},
 };
 
 /// The modules of tests that read the sources or call cargo. They would find the weave, not a bug.
@@ -128,7 +128,7 @@ impl Survey {
         let seen = Run {
             test,
             bug: None,
-            seeds: None,
+            seeds: Seeds::GATE,
             timeout: self.timeout,
         }
         .observe(binaries);

@@ -7,7 +7,6 @@ use std::{
     io::{self, Read as _, Seek as _, SeekFrom},
     path::Path,
     process::{Command, ExitStatus},
-    thread,
     time::{Duration, Instant},
 };
 
@@ -17,6 +16,7 @@ use trandb_processes::{ChildProcess, redirect_output};
 use crate::{
     bug::TestId,
     cargo::{Binaries, TestBinary},
+    parallel,
 };
 
 /// Timeout of a test that a bug names. If it hangs, it has not found the bug.
@@ -36,29 +36,26 @@ const WITHIN_LIMITS: &str =
 /// How much of the end of a test's output is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// The seeds of a run, passed to the test as environment variables.
-#[derive(Debug, Clone, Copy)]
+/// The seeds of a run, passed to the test as environment variables. `None` leaves the choice to the test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seeds {
-    base: u64,
-    runs: Option<u32>,
+    pub(crate) first: Option<u64>,
+    pub(crate) count: Option<u32>,
 }
 
 impl Seeds {
-    /// One run per repetition, each with its own first seed. Tests without seeds run once.
-    pub(crate) fn repeated(runs: Option<u32>, repeats: u32) -> impl Iterator<Item = Self> {
-        let repeats = if runs.is_some() { repeats } else { 1 };
-        (1..=repeats).map(move |base| Self {
-            base: base.into(),
-            runs,
-        })
-    }
+    /// The seeds with which `just check` runs a test.
+    pub(crate) const GATE: Self = Self {
+        first: None,
+        count: None,
+    };
 
     /// The time after which a test with these seeds hangs.
     pub(crate) fn timeout(self, test: &TestId) -> Duration {
         if test.uses_simulated_network() {
             return SIMULATED_NETWORK_TIMEOUT;
         }
-        TEST_TIMEOUT + TIMEOUT_PER_SEED * self.runs.unwrap_or_default()
+        TEST_TIMEOUT + TIMEOUT_PER_SEED * self.count.unwrap_or_default()
     }
 }
 
@@ -96,8 +93,7 @@ pub(crate) struct Run<'a> {
     pub(crate) test: &'a TestId,
     /// The name of the woven bug that is on.
     pub(crate) bug: Option<&'a str>,
-    /// Without them, the test draws the seeds of `cargo test`.
-    pub(crate) seeds: Option<Seeds>,
+    pub(crate) seeds: Seeds,
     pub(crate) timeout: Duration,
 }
 
@@ -146,8 +142,7 @@ impl Run<'_> {
     }
 
     fn command(self, binary: &TestBinary) -> Command {
-        let cores = thread::available_parallelism().map_or(1, usize::from) as u64;
-        let cpu_seconds = (self.timeout.as_secs() + 10) * cores;
+        let cpu_seconds = (self.timeout.as_secs() + 10) * parallel::cores() as u64;
         let mut command = Command::new("sh");
         command
             .args(["-c", WITHIN_LIMITS, &cpu_seconds.to_string()])
@@ -169,11 +164,13 @@ impl Run<'_> {
         if self.test.package != "trandb-server" {
             command.env("TRANDB_SHRINK", "no");
         }
-        if let Some(Seeds { base, runs }) = self.seeds {
+        if let Some(first) = self.seeds.first {
             command
-                .env("PROPTEST_RNG_SEED", base.to_string())
-                .env("TRANDB_SEED", base.to_string());
-            command.envs(runs.map(|runs| ("TRANDB_SEEDS", runs.to_string())));
+                .env("PROPTEST_RNG_SEED", first.to_string())
+                .env("TRANDB_SEED", first.to_string());
+        }
+        if let Some(count) = self.seeds.count {
+            command.env("TRANDB_SEEDS", count.to_string());
         }
         command
     }
@@ -273,11 +270,5 @@ mod tests {
             classify(None, TEST_TIMEOUT, failed),
             TestResult::TimedOut(_)
         ));
-    }
-
-    #[test]
-    fn only_seeded_tests_are_repeated() {
-        assert_eq!(Seeds::repeated(Some(10), 5).count(), 5);
-        assert_eq!(Seeds::repeated(None, 5).count(), 1);
     }
 }
