@@ -20,6 +20,7 @@ simulations := "--test replication --test cluster_simulation"
 build_as_shipped := 'RUSTFLAGS="-C target-feature=+crt-static" cargo build --locked --profile shipped'
 shipped := target_dir / host / "shipped"
 cloud_tools := absolute_path(target_dir / "cloud")
+search_profile := env("TRANDB_PROFILE", "dev")
 checks := "python3 -B .ci/checks"
 python_tools := absolute_path(target_dir / "python-client")
 in_python := "export RUFF_NO_CACHE=true PATH=" + quote(python_tools / "bin") + ":$PATH &&"
@@ -77,7 +78,7 @@ verify: _lint-rust _docs
 
 _lint-rust:
     cargo fmt --all --check
-    cargo clippy --workspace {{ all_targets }} --locked -- -D warnings
+    cargo clippy --workspace {{ all_targets }} --locked --keep-going -- -D warnings
     cargo clippy --workspace {{ simulations }} --locked -- -D warnings
     cargo deny --workspace check --hide-inclusion-graph licenses bans sources
 
@@ -329,11 +330,11 @@ transaction-sim N="20" *NAME:
 cluster-sim-seed SEED:
     TRANDB_SEED={{ SEED }} just cluster-sim 1 random_faults
 
-# Run all layers of the tests for about SECONDS and report; a SEED repeats what can be repeated; `--only LAYER` chooses
+# Search with fresh seeds for about SECONDS, and report; a SEED repeats the search; `--only LAYER` chooses
 [group('simulations and searches')]
 soak SECONDS="3600" *ARGUMENTS:
-    {{ build_as_for_tests }} --profile checked --bin trandb-soak
-    {{ target_dir }}/checked/trandb-soak {{ SECONDS }} {{ ARGUMENTS }}
+    {{ build_as_for_tests }} --profile {{ search_profile }} --bin trandb-soak
+    {{ target_dir }}/{{ if search_profile == "dev" { "debug" } else { search_profile } }}/trandb-soak {{ SECONDS }} {{ ARGUMENTS }}
 
 alias prove := soak
 

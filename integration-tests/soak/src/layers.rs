@@ -1,5 +1,5 @@
-//! Commands of each layer. Builds run first and do not count towards a layer's time, except in the layers that
-//! are a single recipe.
+//! Commands of each layer. Builds run first and do not count towards a layer's time, except in the layer
+//! `container-faults`.
 
 use std::{
     fmt::Write as _,
@@ -132,10 +132,6 @@ fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
             _ => Err(format!("needs {what}")),
         }
     };
-    let needs_commit = |commit: &str| {
-        let what = format!("the commit {commit} (git fetch --unshallow)");
-        needs(&what, &format!("git cat-file -e {commit}"))
-    };
     if matches!(
         layer,
         Layer::Simulation | Layer::Programs | Layer::Sockets | Layer::Step
@@ -148,17 +144,10 @@ fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
         Layer::Contract if !soak.target.join("schemathesis/bin/schemathesis").exists() => {
             Err("needs schemathesis (.ci/install-tools)".to_owned())
         }
-        Layer::Containers => needs("Docker (see `docker info`)", "docker info"),
         Layer::ContainerFaults => {
             needs("Docker (see `docker info`)", "docker info")?;
             needs("root and nft", "unshare --net nft list tables")
         }
-        Layer::Packages => needs("git", "git --version"),
-        Layer::VerifyOthers => {
-            needs("etcd (.ci/install-tools)", "etcd --version")?;
-            needs("redis-server (.ci/install-tools)", "redis-server --version")
-        }
-        Layer::Semver(commit) | Layer::Upgrade(commit) => needs_commit(commit),
         _ => Ok(()),
     }
 }
@@ -170,16 +159,13 @@ fn check_tools(soak: &SoakRun, layer: Layer) -> Result<(), String> {
 /// The layer cannot run: a tool is missing or a build fails.
 pub(crate) fn prepare(soak: &SoakRun, layer: Layer) -> Result<(), String> {
     check_tools(soak, layer)?;
+    let properties = format!("{} --no-run", properties_command());
     let build: &[&str] = match layer {
-        Layer::Step => &["cargo test --profile checked -p trandb-common -p trandb-engine --no-run"],
-        Layer::Cluster => &["env TRANDB_PROFILE=checked just cluster-sim 1 --list"],
+        Layer::Step => &[&properties],
+        Layer::Cluster => &["just cluster-sim 1 --list"],
         Layer::Interleavings => &["just interleavings --list"],
         Layer::Fuzz => &["cargo fuzz build --sanitizer none"],
         Layer::Contract => &["cargo test --workspace --test integration --no-run"],
-        Layer::Containers => &[
-            "just image",
-            "cargo test --workspace --test integration --no-run",
-        ],
         _ => &[],
     };
     for command in build {
@@ -196,43 +182,43 @@ pub(crate) fn prepare(soak: &SoakRun, layer: Layer) -> Result<(), String> {
     Ok(())
 }
 
+/// The command that runs the unit tests and the properties of `common` and the engine, in the profile that `TRANDB_PROFILE` names.
+fn properties_command() -> String {
+    let profile = std::env::var("TRANDB_PROFILE").unwrap_or_else(|_| "dev".to_owned());
+    format!("cargo test --profile {profile} --workspace --lib --test common --test engine")
+}
+
 /// Runs the layer `name` for about `seconds` and returns its findings.
 pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u64) -> LayerResult {
-    let recipe = |arguments: &str| run_recipe(soak, name, arguments, seconds);
     match layer {
         Layer::ContainerFaults => {
             let seed = soak.layer_seed(name).0;
-            let outcome = recipe(&format!("container-faults {seconds} {seed}"));
+            let outcome = run_recipe(
+                soak,
+                name,
+                &format!("container-faults {seconds} {seed}"),
+                seconds,
+            );
             let seeds = format!("from {seed} on");
             LayerResult { seeds, ..outcome }
         }
-        Layer::Semver(commit) => recipe(&format!("semver {commit}")),
-        Layer::Packages => recipe("packages"),
-        Layer::VerifyOthers => recipe("verify-others"),
-        Layer::Upgrade(commit) => recipe(&format!("upgrade-test {commit}")),
-        Layer::Planted => recipe("planted --check"),
         Layer::Simulation => run_scenarios(soak, simulation(), seconds),
         Layer::Programs => run_scenarios(soak, programs(), seconds),
         Layer::Sockets => run_scenarios(soak, sockets(), seconds),
         Layer::Step => {
-            let command = "cargo test --profile checked -p trandb-common -p trandb-engine";
+            // The exhaustive models draw nothing from a seed.
+            let command = format!("{} -- --skip transactions::model::", properties_command());
             let round = |seed: Seed| {
-                let command = ShellCommand::new(command).with("PROPTEST_RNG_SEED", seed.0);
+                let command = ShellCommand::new(&command).with("PROPTEST_RNG_SEED", seed.0);
                 command.with("PROPTEST_CASES", PROPERTY_CASES)
             };
             let unit = format!("tests passed, each property with {PROPERTY_CASES} cases");
             run_rounds(soak, "step", seconds, round, count_passed_tests, unit)
         }
         Layer::Cluster => {
-            let first = soak.layer_seed("cluster").nth(0);
             let round = |seed: Seed| {
-                // Scenarios have fixed seeds, so one round of them is enough.
-                let filter = if seed == first { "" } else { " seeds::" };
-                let command =
-                    ShellCommand::new(&format!("just cluster-sim {CLUSTER_SEEDS}{filter}"));
-                command
-                    .with("TRANDB_PROFILE", "checked")
-                    .with("TRANDB_SEED", seed.0)
+                let command = format!("just cluster-sim {CLUSTER_SEEDS} seeds::");
+                ShellCommand::new(&command).with("TRANDB_SEED", seed.0)
             };
             let unit = "seeds of simulated clusters".to_owned();
             run_rounds(soak, "cluster", seconds, round, count_cluster_runs, unit)
@@ -257,18 +243,6 @@ pub(crate) fn find_failures(soak: &SoakRun, layer: Layer, name: &str, seconds: u
                 round,
                 count_requests,
                 "requests".to_owned(),
-            )
-        }
-        Layer::Containers => {
-            let command = "cargo test --workspace --test integration -- --ignored containers::";
-            let round = |_| ShellCommand::new(command);
-            run_rounds(
-                soak,
-                "containers",
-                0,
-                round,
-                count_passed_tests,
-                "tests passed".to_owned(),
             )
         }
     }

@@ -1,5 +1,4 @@
-//! Soak test: runs every test layer with fresh seeds for a given time, and writes a report (`just
-//! soak`).
+//! Soak test: searches with fresh seeds for a given time, and writes a report (`just soak`).
 //!
 //! The seed is printed first and last. It determines what each layer draws; the machine's speed
 //! determines how many cases run.
@@ -38,7 +37,7 @@ use crate::{
     time_budget::{Share, allocate, layer_names},
 };
 
-/// Runs every test layer for a given time. Fails if a layer has findings.
+/// Runs each layer of the tests that draws from a seed, for a given time. Fails if a layer has findings.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// Duration in seconds, without the time to build

@@ -1,11 +1,5 @@
 //! Division of the total time among the layers.
 
-/// The commit of the first release.
-const FIRST_RELEASE: &str = "f0f30a5";
-
-/// The commit of the latest release.
-const LATEST_RELEASE: &str = "a10e4ed";
-
 /// A test layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layer {
@@ -17,15 +11,7 @@ pub(crate) enum Layer {
     Interleavings,
     Fuzz,
     Contract,
-    Containers,
     ContainerFaults,
-    /// The public items against those of the release at this commit.
-    Semver(&'static str),
-    Packages,
-    VerifyOthers,
-    /// A rolling upgrade from the release at this commit.
-    Upgrade(&'static str),
-    Planted,
 }
 
 /// Time budget of a layer.
@@ -51,22 +37,7 @@ const LAYERS: &[(Layer, &str, Budget)] = &[
     (Layer::Interleavings, "interleavings", Budget::Weight(2)),
     (Layer::Fuzz, "fuzz", Budget::Weight(3)),
     (Layer::Contract, "contract", Budget::Once(60)),
-    (Layer::Containers, "containers", Budget::Once(120)),
     (Layer::ContainerFaults, "container-faults", Budget::Long(5)),
-    (Layer::VerifyOthers, "verify-others", Budget::Once(60)),
-    (
-        Layer::Upgrade(LATEST_RELEASE),
-        "upgrade-test",
-        Budget::Once(120),
-    ),
-    (Layer::Semver(LATEST_RELEASE), "semver", Budget::Once(120)),
-    (
-        Layer::Semver(FIRST_RELEASE),
-        "semver-first",
-        Budget::Once(120),
-    ),
-    (Layer::Packages, "packages", Budget::Once(180)),
-    (Layer::Planted, "planted", Budget::Once(300)),
 ];
 
 /// A layer with its share of the time.
@@ -175,15 +146,11 @@ mod tests {
         assert_eq!(seconds_of(&shares, Layer::Programs), Some(12));
         assert_eq!(seconds_of(&shares, Layer::Step), Some(4));
         assert_eq!(seconds_of(&shares, Layer::ContainerFaults), None);
-        let containers = shares.iter().find(|share| share.layer == Layer::Containers);
-        let reason = containers
-            .expect("a layer")
-            .seconds
-            .clone()
-            .expect_err("too little time");
-        assert!(
-            reason.contains("120 s") && reason.contains("only 20 s"),
-            "{reason}"
+        let contract = shares.iter().find(|share| share.layer == Layer::Contract);
+        let reason = contract.expect("a layer").seconds.clone();
+        assert_eq!(
+            reason.expect_err("too little time"),
+            "needs 60 s, but only 20 s remain for layers that run once"
         );
         assert!(allocate(0, &[]).iter().all(|share| share.seconds != Ok(0)));
     }
@@ -192,10 +159,7 @@ mod tests {
     fn once_layers_fit_into_a_third() {
         assert_eq!(seconds_of(&allocate(179, &[]), Layer::Contract), None);
         assert_eq!(seconds_of(&allocate(180, &[]), Layer::Contract), Some(60));
-        assert_eq!(seconds_of(&allocate(539, &[]), Layer::Containers), None);
-        let shares = allocate(540, &[]);
-        assert_eq!(seconds_of(&shares, Layer::Containers), Some(120));
-        assert_eq!(seconds_of(&shares, Layer::Programs), Some(54));
+        assert_eq!(seconds_of(&allocate(560, &[]), Layer::Programs), Some(75));
     }
 
     #[test]
@@ -213,8 +177,7 @@ mod tests {
             let shares = allocate(seconds, &only.map(str::to_owned));
             shares.into_iter().map(|share| share.seconds).collect()
         };
-        assert_eq!(given(9, ["container-faults", "planted"]), [Ok(6), Ok(300)]);
-        assert_eq!(given(9, ["packages", "planted"]), [Ok(180), Ok(300)]);
+        assert_eq!(given(9, ["contract", "container-faults"]), [Ok(60), Ok(6)]);
         assert_eq!(given(60, ["step", "programs"]), [Ok(15), Ok(45)]);
     }
 
