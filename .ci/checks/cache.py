@@ -88,7 +88,8 @@ class Cache:
 
     def copy(self, checkout: Path, files: dict[str, File]) -> None:
         """Makes the tree equal to these files of the checkout, and gives it the checkout's history."""
-        git(self.tree, "init", "--quiet", "--initial-branch=main")
+        if not (self.tree / ".git").exists():
+            git(self.tree, "init", "--quiet", "--initial-branch=main")
         git(self.tree, "fetch", "--quiet", "--no-tags", "--update-shallow", str(checkout), "HEAD")
         commit = git(self.tree, "rev-parse", "FETCH_HEAD").strip()
         # An optimized program names its commit, and is built again whenever the branch is written.

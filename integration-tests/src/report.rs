@@ -188,14 +188,9 @@ fn test_command(test: &str, variable: &str) -> String {
         return format!("{variable} just cluster-sim 1 {test}");
     }
     let (folder, test) = test.split_once(' ').unwrap_or(("simulation", test));
-    // Container tests need Docker and are ignored by default.
-    let ignored = match folder {
-        "containers" => " --ignored",
-        _ => "",
-    };
     format!(
         "{variable} cargo test --workspace --test integration -- --exact \
-         {folder}::{test}{ignored} --nocapture"
+         {folder}::{test} --include-ignored --nocapture"
     )
 }
 

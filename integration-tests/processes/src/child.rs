@@ -1,7 +1,9 @@
 //! A running child: start, signals, waiting and termination.
 
 use std::{
-    io,
+    env,
+    fs::File,
+    io::{self, Write as _},
     os::unix::process::CommandExt as _,
     process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -26,6 +28,7 @@ pub struct ChildProcess {
 impl ChildProcess {
     /// Starts a child.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        note_starter()?;
         Ok(Self {
             child: command.stdin(Stdio::null()).spawn()?,
             group_grace: None,
@@ -90,6 +93,19 @@ impl Drop for ChildProcess {
     fn drop(&mut self) {
         self.kill();
     }
+}
+
+/// Appends the name of the running test to the file that `PROCESS_STARTERS` names. `just check` counts those tests.
+fn note_starter() -> io::Result<()> {
+    let Some(path) = env::var_os("PROCESS_STARTERS") else {
+        return Ok(());
+    };
+    // One write, so that the lines of several tests do not mix.
+    let line = format!("{}\n", std::thread::current().name().unwrap_or_default());
+    File::options()
+        .append(true)
+        .open(path)?
+        .write_all(line.as_bytes())
 }
 
 #[expect(clippy::disallowed_methods, reason = "the waits are meant to block")]

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use turmoil::Sim;
 
 use super::{
-    ClockRate, Fault, LATENCY_MAX, ProcessFault, clock::with_clock_rate, host_name, network,
+    ClockRate, Fault, LATENCY_MAX, ProcessFault, TICK, clock::with_clock_rate, host_name, network,
 };
 
 /// The hosts of a simulated network, numbered from 1. Each runs one process at a time.
@@ -54,7 +54,7 @@ impl<'a> Hosts<'a> {
         self.sim.elapsed()
     }
 
-    /// Makes the starts that are due, then runs all processes for one [`TICK`](super::TICK).
+    /// Makes the starts that are due, then runs all processes for one [`TICK`].
     ///
     /// # Errors
     ///
@@ -109,5 +109,13 @@ impl<'a> Hosts<'a> {
         for end in [Fault::Heal, Fault::Latency { max_ms }] {
             self.inject(end, &[]);
         }
+    }
+}
+
+/// `just check` adds up these lines, and holds the sum against its ceiling.
+impl Drop for Hosts<'_> {
+    fn drop(&mut self) {
+        let ticks = self.now().as_millis() / TICK.as_millis();
+        println!("simulated {ticks} ticks");
     }
 }

@@ -59,6 +59,7 @@ pub(crate) async fn read(cluster: &ProcessCluster, number: usize, key: &str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn crashed_node_loses_no_keys() {
     let mut cluster = ProcessCluster::start(3).await;
     for number in 0..30 {
@@ -106,6 +107,7 @@ async fn crashed_node_loses_no_keys() {
 
 /// A node without a majority must reject requests rather than serve stale data.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn minority_rejects_reads_and_writes() {
     let mut cluster = ProcessCluster::start(3).await;
     write(&cluster, 0, "k", "before").await;
@@ -144,6 +146,7 @@ async fn minority_rejects_reads_and_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn planned_stop_exits_successfully() {
     let mut cluster = ProcessCluster::start(3).await;
     for number in 0..3 {
@@ -165,6 +168,7 @@ async fn planned_stop_exits_successfully() {
 
 /// The drain timeout exceeds the timeout of the test.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn simultaneous_stops_do_not_block() {
     let mut cluster =
         ProcessCluster::start_with(3, &["--shards=4", "--drain-timeout", "10m"]).await;
@@ -178,6 +182,7 @@ async fn simultaneous_stops_do_not_block() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn node_rejects_different_shard_count() {
     let mut cluster = ProcessCluster::start(3).await;
     cluster.kill(2);
@@ -195,6 +200,7 @@ fn free_addresses() -> [String; 2] {
 
 /// Simulates a node that was paused while another one was started under its name.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn superseded_node_exits_with_reason() {
     let mut cluster = ProcessCluster::start(3).await;
     cluster.signal(2, Signal::SIGSTOP);
@@ -223,6 +229,7 @@ async fn superseded_node_exits_with_reason() {
 
 /// The other members could not replicate to a node that they cannot reach.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn unreachable_node_cannot_replace_its_predecessor() {
     let mut cluster = ProcessCluster::start(3).await;
     cluster.kill(2);
@@ -243,6 +250,7 @@ async fn unreachable_node_cannot_replace_its_predecessor() {
 
 /// Covers both roles: the member that proposes the bootstrap, and one that responds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn unreachable_initial_member_prevents_bootstrap() {
     for wrong in 0..2 {
         let all = [free_addresses(), free_addresses()];
@@ -275,6 +283,7 @@ async fn unreachable_initial_member_prevents_bootstrap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn node_without_cluster_logs_silent_peers() {
     let [listen, peers] = free_addresses();
     // No process listens on port 1.

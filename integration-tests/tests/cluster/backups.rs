@@ -47,6 +47,7 @@ fn entries(backup: &[u8]) -> Block {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn backup_under_load_restores_to_any_size() {
     const KEYS: usize = 20;
     let cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
@@ -106,6 +107,7 @@ async fn backup_under_load_restores_to_any_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn interrupted_restore_resumes() {
     let servers = [ServerProcess::start(&[]), ServerProcess::start(&[])];
     let [source, target] = servers.each_ref().map(ServerProcess::address);
@@ -140,6 +142,7 @@ async fn interrupted_restore_resumes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn schedule_keeps_the_newest_backups() {
     let folder = tempfile::tempdir().expect("a folder");
     let [old, foreign] = ["trandb-2001-01-01T00.00.00Z.backup", "trandb-mine.backup"]
@@ -167,6 +170,7 @@ async fn schedule_keeps_the_newest_backups() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn nodes_share_a_backup_directory_and_strangers_do_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let directory = format!("--backup-dir={}", folder.path().display());
@@ -189,6 +193,7 @@ async fn nodes_share_a_backup_directory_and_strangers_do_not() {
 }
 
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn backup_and_export_keep_expiries() {
     let source = ServerProcess::start(&[]);
     cli(source.address(), &["put", "stays", "1"], 0);

@@ -82,6 +82,7 @@ async fn sigterm_completes_the_files_of_both_followers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn sigterm_ends_the_snapshot_of_a_blocked_export() {
     let server = ServerProcess::start(&[]);
     // More than a pipe takes.
@@ -122,6 +123,7 @@ async fn node_does_not_follow_into_a_directory_that_another_database_has_claimed
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn database_that_is_being_restored_gets_no_regular_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = ServerProcess::start(&[
@@ -166,6 +168,7 @@ async fn database_that_is_being_restored_gets_no_regular_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn id_lasts_as_long_as_the_data() {
     let mut cluster = ProcessCluster::on_disk(1, &[]);
     let directory = format!("--data-dir={}", cluster.directory(0).display());
@@ -185,6 +188,7 @@ async fn id_lasts_as_long_as_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn only_a_run_that_has_stopped_cleanly_stays_listed() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut runs = Vec::new();
@@ -206,6 +210,7 @@ async fn only_a_run_that_has_stopped_cleanly_stays_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn backup_of_an_incomplete_database_is_no_success() {
     for key in [STATE_KEY, RESTORE_KEY] {
         let (folder, source, server) = (
@@ -232,6 +237,7 @@ async fn backup_of_an_incomplete_database_is_no_success() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn server_follows_into_an_archive_only_with_data_of_that_archive() {
     let archive = tempfile::tempdir().expect("a folder");
     let backups = format!("--backup-dir={}", archive.path().display());
@@ -308,6 +314,7 @@ async fn export_and_repair_have_the_true_times_to_live() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn backup_of_a_mirror_of_the_last_release_restores_the_true_times() {
     let (folder, mirror) = (
         tempfile::tempdir().expect("a folder"),
@@ -343,6 +350,7 @@ async fn backup_of_a_mirror_of_the_last_release_restores_the_true_times() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn repair_notices_a_copy_of_other_keys() {
     let folder = tempfile::tempdir().expect("a folder");
     let (archive, backup) = (folder.path().join("archive"), folder.path().join("backup"));
@@ -415,6 +423,7 @@ async fn moment_in_the_future_is_no_lag_of_zero() {
 }
 
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn held_time_to_live_needs_its_protocol_version() {
     let needed = |ttl| {
         let put = Mutation::put(Key::new("k").expect("legal"), Value::default(), ttl);

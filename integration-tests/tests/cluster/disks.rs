@@ -23,6 +23,7 @@ fn follow_advice(message: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn crash_of_all_nodes_loses_nothing() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     let before = cluster_status(&cluster, 2).await;
@@ -41,6 +42,7 @@ async fn crash_of_all_nodes_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn lazy_cluster_changes_epoch_only_after_crashes() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--fsync=never", "--shards=1"]).await;
     write(&cluster, 0, "k", "kept").await;
@@ -59,6 +61,7 @@ async fn lazy_cluster_changes_epoch_only_after_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn damaged_node_is_rebuilt_from_its_peers() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
     write(&cluster, 2, "k", "kept").await;
@@ -88,6 +91,7 @@ async fn damaged_node_is_rebuilt_from_its_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn foreign_directories_are_refused() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
     cluster.kill_all();

@@ -59,6 +59,7 @@ fn is_balanced(shares: &[u64]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn shards_rebalance_after_membership_changes() {
     let mut cluster = ProcessCluster::start(3).await;
     fill(&cluster).await;
@@ -97,6 +98,7 @@ async fn shards_rebalance_after_membership_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn leaders_rebalance_after_crashes() {
     let mut cluster = ProcessCluster::start(3).await;
     for number in 0..3 {
@@ -111,6 +113,7 @@ async fn leaders_rebalance_after_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn leadership_transfers_and_rejects_invalid_requests() {
     let cluster = ProcessCluster::start(3).await;
     eventually("leaders are balanced", async || {
@@ -151,6 +154,7 @@ async fn leadership_transfers_and_rejects_invalid_requests() {
 
 /// The last member holds all data and cannot be removed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn cluster_shrinks_to_one_node() {
     let mut cluster = ProcessCluster::start(3).await;
     fill(&cluster).await;
@@ -173,6 +177,7 @@ async fn cluster_shrinks_to_one_node() {
 
 /// Unresponsive nodes are replaced automatically after `--dead-after`.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn dead_nodes_are_replaced_and_rejoin() {
     let flags = ["--shards=4", "--replicas", "3", "--dead-after", "2s"];
     let mut cluster = ProcessCluster::start_with(4, &flags).await;
@@ -209,6 +214,7 @@ async fn dead_nodes_are_replaced_and_rejoin() {
 
 /// Three zones, one of which loses all of its nodes.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn cluster_survives_loss_of_a_zone() {
     const ZONES: [&str; 5] = ["a", "a", "b", "b", "c"];
     let flags = |number: usize| {
@@ -259,6 +265,7 @@ fn owned(texts: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn rolling_restarts_preserve_writes() {
     let mut cluster = ProcessCluster::start(3).await;
     let writers = BackgroundWriters::start(&cluster);

@@ -14,12 +14,14 @@ use trandb_integration_tests::{
 const SEEDS: u64 = 5;
 
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn histories_with_node_faults_are_legal() {
     let name = "cluster histories::histories_with_node_faults_are_legal";
     assert_legal(name, &ClusterFixture::start(ProcessCluster::start(3)));
 }
 
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn histories_with_link_faults_are_legal() {
     let name = "cluster histories::histories_with_link_faults_are_legal";
     assert_legal(
@@ -30,6 +32,7 @@ fn histories_with_link_faults_are_legal() {
 
 /// Three of the nodes hold each shard, so most requests are forwarded.
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn histories_of_five_nodes_are_legal() {
     let name = "cluster histories::histories_of_five_nodes_are_legal";
     let flags = ["--replicas=3", "--shards=4"];
@@ -49,6 +52,7 @@ fn histories_of_nodes_on_disk_are_legal() {
 }
 
 #[test]
+#[ignore = "slow: just suite process-clusters"]
 fn histories_of_one_shard_are_legal() {
     let name = "cluster histories::histories_of_one_shard_are_legal";
     assert_legal(

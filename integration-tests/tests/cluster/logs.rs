@@ -28,6 +28,7 @@ async fn wait_for_line(cluster: &ProcessCluster, number: usize, start: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn healthy_start_and_restart_do_not_warn() {
     let mut cluster = ProcessCluster::on_disk(3, &["--shards=4"]);
     cluster.start_node(0);
@@ -50,6 +51,7 @@ async fn healthy_start_and_restart_do_not_warn() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn lost_and_regained_majority_is_one_line_each() {
     const LOST: &str = "WARN no majority for members, shards 0-3: this node misses n2, n3.";
     const REGAINED: &str = "INFO the majority is back for members, shards 0-3";
@@ -77,6 +79,7 @@ async fn lost_and_regained_majority_is_one_line_each() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn no_level_logs_keys_or_values() {
     let flags = ["--shards=2", "--log=trace,openraft=trace"];
     let mut cluster = ProcessCluster::start_on_disk(1, &flags).await;

@@ -27,6 +27,7 @@ pub(crate) fn client(address: SocketAddr) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn single_server_grows_into_a_cluster_of_five_replicas() {
     let mut cluster = ProcessCluster::on_disk(3, &[]);
     let directory = format!("--data-dir={}", cluster.directory(0).display());
@@ -88,6 +89,7 @@ async fn single_server_grows_into_a_cluster_of_five_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn prefix_is_restored_to_the_moment_before_its_deletion() {
     let folder = tempfile::tempdir().expect("a folder");
     let backups = folder.path().display().to_string();

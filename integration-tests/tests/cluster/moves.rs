@@ -45,6 +45,7 @@ async fn assert_goes_on(cluster: &ProcessCluster, nodes: &[usize]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn one_node_moves_while_the_others_run() {
     let mut cluster = cluster_with_data().await;
     assert!(cluster.stop(2).await.success());
@@ -60,6 +61,7 @@ async fn one_node_moves_while_the_others_run() {
 
 /// The node answers at its old address too, and must not be taken for its own original.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn node_takes_another_name_for_its_address() {
     let mut cluster = cluster_with_data().await;
     cluster.kill(2);
@@ -74,6 +76,7 @@ async fn node_takes_another_name_for_its_address() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn removed_node_stays_out_at_a_new_address() {
     let mut cluster = cluster_with_data().await;
     cluster.kill(2);
@@ -106,6 +109,7 @@ async fn assert_refused(cluster: &ProcessCluster, cause: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn copy_of_a_running_node_is_refused() {
     let mut cluster = cluster_with_data().await;
     cluster.kill(2);
@@ -118,6 +122,7 @@ async fn copy_of_a_running_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn original_of_a_moved_node_is_refused() {
     let mut cluster = cluster_with_data().await;
     cluster.kill(2);

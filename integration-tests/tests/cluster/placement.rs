@@ -33,6 +33,7 @@ async fn planned_stop_moves_no_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn shard_stays_short_of_a_replica_before_memory_runs_out() {
     const VALUE_BYTES: usize = 128 * 1024;
     let flags = [

@@ -61,6 +61,7 @@ pub(crate) async fn read_version(cluster: &ProcessCluster, at: usize, key: &str)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn single_survivor_recovers_twice() {
     let mut cluster = ProcessCluster::start(3).await;
     fill(&cluster).await;
@@ -119,6 +120,7 @@ async fn single_survivor_recovers_twice() {
 
 /// The member was paused during two recoveries.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn member_two_epochs_behind_catches_up() {
     let mut cluster = ProcessCluster::start(3).await;
     write(&cluster, 0, "k", "first").await;
@@ -214,6 +216,7 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
 
 /// The missing members have been replaced, which proves that they have ended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn shard_recovers_automatically_when_allowed() {
     let flags = ["--shards=4", "--replicas", "3", "--recovery", "auto"];
     let mut cluster = ProcessCluster::start_with(5, &flags).await;

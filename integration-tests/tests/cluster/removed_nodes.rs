@@ -59,6 +59,7 @@ async fn removed_node_votes_but_serves_no_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn removed_nodes_end_when_they_start_again() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
     write(&cluster, 0, "k", "old").await;

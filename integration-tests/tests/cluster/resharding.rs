@@ -7,6 +7,7 @@ use trandb_integration_tests::{cluster::ProcessCluster, eventually, process::run
 use super::{availability::cluster_status, moments::cli, writers::BackgroundWriters};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn shards_double_twice_while_a_node_dies() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=2"]).await;
     let (writers, address) = (BackgroundWriters::start(&cluster), cluster.address(1));
@@ -36,6 +37,7 @@ async fn shards_double_twice_while_a_node_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn first_doubling_chooses_the_partitions() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
     let (writers, address) = (BackgroundWriters::start(&cluster), cluster.address(1));
@@ -70,6 +72,7 @@ pub(crate) async fn shard_count(cluster: &ProcessCluster, number: usize) -> usiz
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn new_cluster_has_one_shard_until_it_is_doubled() {
     let mut cluster = ProcessCluster::start_with(3, &[]).await;
     let writers = BackgroundWriters::start(&cluster);
@@ -80,6 +83,7 @@ async fn new_cluster_has_one_shard_until_it_is_doubled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn nodes_without_the_flag_keep_the_shards_of_their_cluster() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=4"]).await;
     for number in 0..3 {

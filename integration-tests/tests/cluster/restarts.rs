@@ -18,6 +18,7 @@ const KEYS: usize = 20;
 /// Data is only held in memory. A full restart creates a new cluster without data, which rejects
 /// versions of the old one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn full_restart_creates_an_empty_cluster() {
     let mut cluster = ProcessCluster::start(3).await;
     for are_killed in [false, true] {
@@ -53,6 +54,7 @@ async fn full_restart_creates_an_empty_cluster() {
 
 /// Each process ends before it has taken over the vote of its predecessor.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn repeatedly_restarted_node_regains_its_vote() {
     let mut cluster = ProcessCluster::start(3).await;
     let writers = BackgroundWriters::start(&cluster);

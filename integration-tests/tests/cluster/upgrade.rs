@@ -74,6 +74,7 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn version_rises_after_the_last_hold() {
     let mut cluster = ProcessCluster::start_on_disk(3, &[HOLD, "--shards=1"]).await;
     let writers = BackgroundWriters::start(&cluster);

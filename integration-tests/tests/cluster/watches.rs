@@ -11,6 +11,7 @@ use trandb_integration_tests::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just suite process-clusters"]
 async fn watch_outlives_every_node() {
     let mut cluster = ProcessCluster::start(3).await;
     let builder = cluster

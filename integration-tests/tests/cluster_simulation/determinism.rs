@@ -2,13 +2,12 @@
 
 use std::{env, process::Command};
 
-use trandb_integration_tests::{
-    runner::simulated_cluster::run_on_simulated_cluster, seed::Seed, workloads,
-};
+use trandb_integration_tests::{runner::simulated_cluster::run_on_simulated_cluster, seed::Seed};
 
-use crate::seeds::{WORKLOADS, draw_scenario};
+use crate::seeds::draw_scenario;
 
-const SEEDS: u64 = 3;
+/// One run of each of these is repeated.
+const WORKLOADS: [&str; 3] = ["bank", "write-skew", "blind-writes"];
 
 /// Environment variable for the child process: number of the run whose trace it prints.
 const PRINT: &str = "TRANDB_PRINT_TRACE";
@@ -16,13 +15,9 @@ const PRINT: &str = "TRANDB_PRINT_TRACE";
 /// Separates the trace from the output of the test framework.
 const MARK: &str = "=== trace ===\n";
 
-fn trace(number: u64) -> String {
-    let name = WORKLOADS[usize::try_from(number).expect("small") % WORKLOADS.len()];
-    run_on_simulated_cluster(&draw_scenario(
-        workloads::by_name(name),
-        Seed(77).nth(number),
-    ))
-    .trace
+fn trace(number: usize) -> String {
+    let scenario = draw_scenario(WORKLOADS[number], Seed(77).nth(number as u64));
+    run_on_simulated_cluster(&scenario).trace
 }
 
 #[test]
@@ -32,7 +27,7 @@ fn cluster_runs_repeat_in_any_process() {
         print!("{MARK}{}{MARK}", trace(number));
         return;
     }
-    for number in 0..SEEDS {
+    for number in 0..WORKLOADS.len() {
         let first = trace(number);
         assert_same(&first, &trace(number), "in this process");
         assert_same(&first, &trace_in_new_process(number), "in another process");
@@ -40,7 +35,7 @@ fn cluster_runs_repeat_in_any_process() {
 }
 
 /// Returns the trace of a run in a new process.
-fn trace_in_new_process(number: u64) -> String {
+fn trace_in_new_process(number: usize) -> String {
     let test = "determinism::cluster_runs_repeat_in_any_process";
     let output = Command::new(env::current_exe().expect("a program"))
         .args(["--exact", test, "--nocapture"])

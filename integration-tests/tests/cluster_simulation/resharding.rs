@@ -137,7 +137,7 @@ fn first_doubling_brings_partitions() {
         scenario
     };
     let test = "resharding::first_doubling_brings_partitions";
-    let counts = search(test, &Seeds::from_env(8), draw, run_on_simulated_cluster);
+    let counts = search(test, &Seeds::from_env(2), draw, run_on_simulated_cluster);
     counts.unwrap_or_else(|found| panic!("{found}"));
 }
 

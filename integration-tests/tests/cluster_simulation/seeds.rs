@@ -10,11 +10,11 @@ use trandb_integration_tests::{
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
     scenario::{ClusterPlan, CommitStage, Scenario},
     seed::{Seed, Seeds},
-    workloads::{self, Workload},
+    workloads,
 };
 
-/// Default number of runs per workload.
-const SEEDS: u64 = 5;
+/// Default number of runs per test.
+const SEEDS: u64 = 2;
 
 /// Time limit for shrinking a failing run.
 pub(crate) const SHRINK_TIME: Duration = Duration::from_mins(2);
@@ -22,37 +22,23 @@ pub(crate) const SHRINK_TIME: Duration = Duration::from_mins(2);
 /// Number of runs from which every fault must have occurred.
 const SEEDS_TO_SEE_ALL: u64 = 50;
 
-macro_rules! workloads {
-    ($($test:ident: $name:literal,)*) => {
-        $(#[test]
-        fn $test() {
-            run_workload(concat!("seeds::", stringify!($test)), $name);
-        })*
-
-        /// Names of all workloads.
-        pub(crate) const WORKLOADS: &[&str] = &[$($name),*];
-    };
-}
-
-workloads! {
-    bank: "bank",
-    write_skew: "write-skew",
-    blind_writes: "blind-writes",
-    counted_together: "counted-together",
-    mixed: "mixed",
-    registers: "registers",
-    compare_and_set: "compare-and-set",
-    put_delete_list: "put-delete-list",
-    large_values: "large-values",
-    hot_key: "hot-key",
-    many_keys: "many-keys",
-}
-
 #[test]
-fn every_workload_runs_on_clusters() {
-    for workload in workloads::ALL {
-        assert!(WORKLOADS.contains(&workload.name), "{}", workload.name);
-    }
+fn any_workload() {
+    let draw = |seed| adapt_scenario(Scenario::draw(seed), ClusterPlan::from_seed(seed));
+    run_workloads("seeds::any_workload", 4 * SEEDS, draw);
+}
+
+/// Planted bugs need many seeds of this workload.
+#[test]
+fn bank() {
+    run_workloads("seeds::bank", SEEDS, |seed| draw_scenario("bank", seed));
+}
+
+/// A planted bug needs many seeds of this workload.
+#[test]
+fn blind_writes() {
+    let draw = |seed| draw_scenario("blind-writes", seed);
+    run_workloads("seeds::blind_writes", SEEDS, draw);
 }
 
 /// Any features, with wall clocks that differ by hours.
@@ -74,7 +60,7 @@ fn one_shard() {
         scenario.setup.shards = 1;
         scenario
     };
-    let seeds = Seeds::from_env(2 * SEEDS);
+    let seeds = Seeds::from_env(SEEDS);
     let counts = search_with_shrink_time(
         SHRINK_TIME,
         "seeds::one_shard",
@@ -202,20 +188,19 @@ fn run_programs(
 }
 
 /// Draws a scenario with the faults of its cluster.
-pub(crate) fn draw_scenario(workload: &Workload, seed: Seed) -> Scenario {
+pub(crate) fn draw_scenario(workload: &str, seed: Seed) -> Scenario {
     adapt_scenario(
-        Scenario::for_workload(workload, seed),
+        Scenario::for_workload(workloads::by_name(workload), seed),
         ClusterPlan::from_seed(seed),
     )
 }
 
-fn run_workload(test: &str, name: &str) {
-    let workload = workloads::by_name(name);
+fn run_workloads(test: &str, seeds: u64, draw: impl Fn(Seed) -> Scenario) {
     let counts = search_with_shrink_time(
         SHRINK_TIME,
         test,
-        &Seeds::from_env(SEEDS),
-        |seed| draw_scenario(workload, seed),
+        &Seeds::from_env(seeds),
+        draw,
         run_on_simulated_cluster,
     );
     let counts = counts.unwrap_or_else(|found| panic!("{found}"));

@@ -201,6 +201,7 @@ const CASES: &[Case] = &[
 const SEEDS_MAX: u64 = 20;
 
 #[test]
+#[ignore = "slow: just suite long-searches"]
 fn every_bug_is_found_and_shrunk() {
     determinism::assert_repeatable();
     let mut surprises = Vec::new();

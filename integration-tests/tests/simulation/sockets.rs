@@ -12,6 +12,7 @@ use trandb_integration_tests::{
 const SEEDS: u64 = 20;
 
 #[test]
+#[ignore = "slow: just suite long-searches"]
 fn histories_over_sockets_are_legal() {
     let counts = search_without_shrinking(
         "sockets::histories_over_sockets_are_legal",
@@ -25,6 +26,7 @@ fn histories_over_sockets_are_legal() {
 
 /// Only here do programs meet the fast path, several threads, and backups.
 #[test]
+#[ignore = "slow: just suite long-searches"]
 fn programs_over_sockets_are_legal() {
     let counts = search_without_shrinking(
         "sockets::programs_over_sockets_are_legal",

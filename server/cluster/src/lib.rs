@@ -4,6 +4,8 @@
 //! it. Each shard is a Raft [`group`]. One more group, the members group, replicates the
 //! [`cluster_map`]: the members, and the placement of the shards. Nodes talk to each other through
 //! [`transport`], which [`peer`] implements over TCP. [`replicated`] offers all this to the database as its shards.
+//!
+//! The tests of whole nodes are in the package `trandb-cluster-tests`.
 
 pub mod bootstrap;
 pub mod cluster_map;

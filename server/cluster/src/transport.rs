@@ -187,3 +187,23 @@ impl TransportError {
         }
     }
 }
+
+/// The transport of unit tests: every call fails. Each type of transport compiles Raft's core again, so they share this one.
+#[cfg(test)]
+#[derive(Default)]
+pub(crate) struct Offline {
+    pub(crate) has_hung_up: std::sync::atomic::AtomicBool,
+    pub(crate) calls: std::sync::atomic::AtomicUsize,
+}
+
+#[cfg(test)]
+impl Transport for Offline {
+    async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
+        self.calls.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        Err(TransportError::Failed)
+    }
+
+    fn has_hung_up(&self, _: &Address) -> bool {
+        self.has_hung_up.load(std::sync::atomic::Ordering::SeqCst)
+    }
+}

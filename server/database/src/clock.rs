@@ -9,7 +9,7 @@
 //! apart. No promise depends on its pace: keys and outcomes expire by the [steady
 //! time](trandb_engine::Shard::steady_time) of their shard.
 //!
-//! Tests: below; `cluster/tests/it/nodes_on_loopback.rs`, where a node with a fast wall clock joins.
+//! Tests: below; `cluster-tests/tests/it/nodes_on_loopback.rs`, where a node with a fast wall clock joins.
 
 use std::sync::{
     Arc,

@@ -6,7 +6,7 @@
 //! Invariant: an operation that the model does not know, or that contradicts its own call, is
 //! rejected with a [`BadHistory`] and its line.
 //!
-//! Tests: `tests/it/decode.rs`.
+//! Tests: `checker-tests/tests/it/decode.rs`.
 
 mod kv;
 mod list_append;

@@ -2,7 +2,7 @@
 //!
 //! Unknown fields are skipped without parsing, and so are most fields of nemesis events.
 //!
-//! Tests: `tests/it/ignored_forms.rs`, and the fuzz target `history_edn`.
+//! Tests: `checker-tests/tests/it/ignored_forms.rs`, and the fuzz target `history_edn`.
 
 use compact_str::CompactString;
 

@@ -1,6 +1,6 @@
 //! Converts a history to UTF-8: decompresses it, decodes UTF-16 and removes the byte-order mark.
 //!
-//! Tests: `tests/it/encodings.rs`.
+//! Tests: `checker-tests/tests/it/encodings.rs`.
 
 use std::io::{self, BufRead as _, BufReader, Cursor, Read};
 

@@ -5,7 +5,7 @@
 //! or with `[key nil]`. A write of `[0 4]` is ambiguous, so it is buffered until another call
 //! decides.
 //!
-//! Tests: `tests/it/independent.rs`.
+//! Tests: `checker-tests/tests/it/independent.rs`.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,6 +1,6 @@
 //! Deserializes events and sessions from JSON objects.
 //!
-//! Tests: `tests/it/bad_input.rs`, and the fuzz target `history_json`.
+//! Tests: `checker-tests/tests/it/bad_input.rs`, and the fuzz target `history_json`.
 
 use std::{borrow::Cow, fmt};
 

@@ -9,7 +9,7 @@
 //!
 //! All other lines are skipped, such as messages and stack traces.
 //!
-//! Tests: `tests/it/log.rs`, and the fuzz target `history_log`.
+//! Tests: `checker-tests/tests/it/log.rs`, and the fuzz target `history_log`.
 
 use compact_str::CompactString;
 

@@ -12,7 +12,7 @@
 //! - Memory is bounded by one event and the operations in flight, for any input.
 //! - Input that cannot be interpreted with certainty ends the stream with a [`BadHistory`].
 //!
-//! Tests: beside each module; `tests/it` for whole files, `fuzz/` for arbitrary bytes.
+//! Tests: beside each module; `checker-tests/tests/it` for whole files, `fuzz/` for arbitrary bytes.
 
 mod detection;
 mod edn;

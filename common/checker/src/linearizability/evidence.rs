@@ -5,7 +5,7 @@
 //! not need is relaxed, and the others form the core. Removing operations instead would be wrong: a
 //! read without its write is illegal for a reason that the history does not contain.
 //!
-//! Tests: `tests/it/linearizability/evidence.rs`.
+//! Tests: `checker-tests/tests/it/linearizability/evidence.rs`.
 
 use std::collections::HashSet;
 

@@ -12,7 +12,7 @@
 //! - A history always gets the same verdict and evidence, on any number of threads, unless a limit
 //!   is reached.
 //!
-//! Tests: `tests/it/linearizability`.
+//! Tests: `checker-tests/tests/it/linearizability`.
 
 mod any_search;
 mod automaton;

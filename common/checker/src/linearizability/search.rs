@@ -18,7 +18,7 @@
 //! - **Ranks are respected.** If the history records an order of operations, no other order is
 //!   tried.
 //!
-//! Tests: `tests/it/linearizability`, against a brute-force oracle.
+//! Tests: `checker-tests/tests/it/linearizability`, against a brute-force oracle.
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, hash_map::Entry};

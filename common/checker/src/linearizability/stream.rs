@@ -9,7 +9,7 @@
 //! The evidence is limited to the offending operation and those open at the same time, because
 //! earlier operations are forgotten. Unknown operations stay open forever.
 //!
-//! Tests: `tests/it/linearizability/stream.rs`; other tests compare it with
+//! Tests: `checker-tests/tests/it/linearizability/stream.rs`; other tests compare it with
 //! [`check`](super::check).
 
 use std::collections::{HashMap, VecDeque, hash_map};

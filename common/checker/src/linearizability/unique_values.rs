@@ -9,7 +9,7 @@
 //! An unknown write happened if its value was read. Otherwise its zone has no end, so its cluster
 //! always fits and does not affect the result.
 //!
-//! Tests: `tests/it/linearizability/unique_values.rs`.
+//! Tests: `checker-tests/tests/it/linearizability/unique_values.rs`.
 
 use std::collections::hash_map::Entry;
 

@@ -3,7 +3,7 @@
 //! Each piece of evidence has a table of its operations and reasons, and a time line per process.
 //! Arrows show the reasons. Only a [`Window`] around the evidence of a long history is drawn.
 //!
-//! Tests: `tests/it/picture.rs`.
+//! Tests: `checker-tests/tests/it/picture.rs`.
 
 mod layout;
 mod svg;

@@ -20,7 +20,7 @@
 //! - Writes are distinguishable: no element is appended twice to a list, and no value without a
 //!   version is written twice to a register. Otherwise the history is [`Unusable`].
 //!
-//! Tests: `tests/it/serializability`, against a brute-force search and recorded histories.
+//! Tests: `checker-tests/tests/it/serializability`, against a brute-force search and recorded histories.
 
 mod cycles;
 mod explain;

@@ -3,7 +3,7 @@
 //! Every reported anomaly is certain. Other anomalies may go unnoticed, because an invariant is
 //! weaker than a model.
 //!
-//! Tests: `tests/it/workload.rs`.
+//! Tests: `checker-tests/tests/it/workload.rs`.
 
 pub mod bank;
 pub mod counter;

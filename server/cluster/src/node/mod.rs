@@ -73,8 +73,6 @@ mod disk;
 mod event_log;
 mod health;
 mod lifecycle;
-#[cfg(test)]
-mod loopback_cluster;
 mod member;
 mod membership;
 mod names;
@@ -86,8 +84,8 @@ mod reply_encoder;
 mod request_handler;
 mod requests;
 mod resharding;
-#[cfg(test)]
-mod tests;
+#[cfg(feature = "testing")]
+pub mod testing;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};
 pub use disk::{FirstNode, LoadError, StoredNode};

@@ -88,6 +88,7 @@ fn single_fault_after_every_step() {
 
 /// Three shards are for the model and for walks.
 #[test]
+#[ignore = "slow: just suite long-searches"]
 fn two_faults_after_every_two_steps() {
     for (name, case) in cases::all()
         .into_iter()

@@ -47,6 +47,7 @@ fn two_transfers_and_a_crash() {
 }
 
 #[test]
+#[ignore = "slow: just suite long-searches"]
 fn opposite_homes_and_a_crash() {
     let bodies = ["x@0=a y@1=a", "y@1=b x@0=b"];
     let case = case(2, "", &bodies, "");

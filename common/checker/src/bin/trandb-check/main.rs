@@ -8,7 +8,7 @@
 //! - The verdict goes to standard output, everything else to standard error.
 //! - No control character of a history reaches a terminal.
 //!
-//! Tests: `tests/it/command.rs`.
+//! Tests: `checker-tests/tests/it/command.rs`.
 
 mod args;
 mod check;

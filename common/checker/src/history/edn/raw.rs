@@ -3,7 +3,7 @@
 //! The scanner only counts brackets, so it accepts forms that no EDN parser can read: printed
 //! Clojure objects, numbers of any length, and maps with duplicate keys.
 //!
-//! Tests: `tests/it/ignored_forms.rs`.
+//! Tests: `checker-tests/tests/it/ignored_forms.rs`.
 
 use super::{ParseError, Parser, Value, parse};
 

@@ -5,7 +5,7 @@
 //! If this holds for every read, an append that no read returns must be hidden by a later put. The
 //! search then tries only the observed order instead of all orders of concurrent appends.
 //!
-//! Tests: `tests/it/linearizability/appends.rs`.
+//! Tests: `checker-tests/tests/it/linearizability/appends.rs`.
 
 use std::collections::{BTreeSet, HashMap};
 

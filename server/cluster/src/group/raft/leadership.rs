@@ -128,12 +128,9 @@ impl<S: StateMachine> Inner<S> {
 }
 
 #[cfg(test)]
-mod tests {
-    use openraft::Membership;
-
-    use super::*;
-
-    fn leadership(sets: &[&[u64]]) -> Leadership {
+impl Leadership {
+    /// The claim of node 1 to term 1, with one set of voters or with the two sets of a joint change.
+    pub(crate) fn of_voters(sets: &[&[u64]]) -> Self {
         let id = |node: &u64| ReplicaId::first(NodeId(*node));
         let sets: Vec<BTreeSet<ReplicaId>> = sets
             .iter()
@@ -141,8 +138,8 @@ mod tests {
             .collect();
         let nodes = sets.iter().flatten().map(|id| (*id, id.to_string()));
         let nodes: std::collections::BTreeMap<ReplicaId, String> = nodes.collect();
-        let membership = Membership::new(sets, nodes).expect("legal");
-        Leadership {
+        let membership = openraft::Membership::new(sets, nodes).expect("legal");
+        Self {
             id: id(&1),
             epoch: Epoch::FIRST,
             term: 1,
@@ -150,6 +147,11 @@ mod tests {
             membership: Arc::new(StoredMembership::new(None, membership)),
         }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     fn is_majority(leadership: &Leadership, nodes: &[u64]) -> bool {
         leadership.is_majority(&nodes.iter().copied().map(NodeId).collect())
@@ -157,18 +159,18 @@ mod tests {
 
     #[test]
     fn majority_needs_over_half_the_voters() {
-        let three = leadership(&[&[1, 2, 3]]);
+        let three = Leadership::of_voters(&[&[1, 2, 3]]);
         assert!(!is_majority(&three, &[1]));
         assert!(!is_majority(&three, &[1, 7, 8]));
         assert!(is_majority(&three, &[1, 3]));
-        let two = leadership(&[&[1, 2]]);
+        let two = Leadership::of_voters(&[&[1, 2]]);
         assert!(!is_majority(&two, &[1]));
         assert!(is_majority(&two, &[1, 2]));
     }
 
     #[test]
     fn joint_majority_needs_both_voter_sets() {
-        let joint = leadership(&[&[1, 2, 3], &[1, 4, 5]]);
+        let joint = Leadership::of_voters(&[&[1, 2, 3], &[1, 4, 5]]);
         assert!(!is_majority(&joint, &[1, 2, 3]));
         assert!(!is_majority(&joint, &[1, 4, 5]));
         assert!(is_majority(&joint, &[1, 2, 4]));

@@ -374,7 +374,7 @@ impl<S: StateMachine> RaftGroup<S> {
     }
 
     /// Changes the state without the group's knowledge.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub(crate) fn tamper(&self, change: impl FnOnce(&mut S)) {
         self.update_local_state(change).expect("the replica runs");
     }
@@ -480,7 +480,7 @@ impl<S: StateMachine> RaftGroup<S> {
     }
 
     /// Acts as if a follower had been told that the next entry is committed.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub(crate) fn announce_next_entry(&self) {
         let last = self.last_position().expect("a log");
         let index = last.index + 1;

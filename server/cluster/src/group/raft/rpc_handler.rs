@@ -126,7 +126,7 @@ mod tests {
         group::{
             Group as _, LogPosition, RaftGroup, ReplicaId, ReplicaState, Settings, SnapshotPermits,
             raft::{
-                snapshot_receiver::tests::{GROUP, UnreachableTransport, replica},
+                snapshot_receiver::tests::{GROUP, replica},
                 types::VoteOf,
             },
         },
@@ -145,7 +145,7 @@ mod tests {
         let replica = RaftGroup::start_from(
             state,
             None,
-            Arc::new(UnreachableTransport),
+            Arc::new(crate::transport::Offline::default()),
             SnapshotPermits::default(),
             &settings,
         );

@@ -253,23 +253,15 @@ pub(super) mod tests {
             },
         },
         ids::{Epoch, GroupId, NodeId},
-        transport::{Address, Request, Transport, TransportError},
+        transport::{Offline, Request},
     };
 
     use super::*;
 
-    pub(in crate::group::raft) struct UnreachableTransport;
-
-    impl Transport for UnreachableTransport {
-        async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
-            Err(TransportError::Unreachable(String::new()))
-        }
-    }
-
     pub(in crate::group::raft) const GROUP: GroupId = GroupId(1);
 
     pub(in crate::group::raft) async fn replica(permits: &SnapshotPermits) -> RaftGroup<Shard> {
-        let (transport, settings) = (Arc::new(UnreachableTransport), Settings::default());
+        let (transport, settings) = (Arc::new(Offline::default()), Settings::default());
         let shard = Shard::new(1);
         let (epoch, id) = (Epoch::FIRST, ReplicaId::first(NodeId(2)));
         let started = RaftGroup::start(

@@ -101,42 +101,7 @@ fn find_diverged(replicas: impl IntoIterator<Item = Fingerprints>) -> BTreeSet<S
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::{Instant, sleep, timeout};
-    use trandb_common::{Key, Value};
-    use trandb_engine::{Command, Condition};
-
-    use crate::{group::StateMachine as _, node::loopback_cluster::cluster};
-
     use super::*;
-
-    fn put(key: &str) -> Command {
-        Command::Put {
-            key: Key::new(key).expect("legal"),
-            value: Value::try_from("value").expect("legal"),
-            condition: Condition::default(),
-        }
-    }
-
-    #[tokio::test]
-    async fn no_node_is_ready_while_replicas_differ() {
-        let nodes = cluster().await;
-        let replica = nodes[1].groups().expect("a member").replica(ShardId(0));
-        let replica = replica.expect("an initial member's");
-        replica.tamper(|replica| drop(replica.apply(&put("only here"))));
-        let router = nodes[0].joined().await.expect("it runs");
-        let deadline = Instant::now() + Duration::from_mins(1);
-        let written = router.execute(ShardId(0), &put("a"), deadline).await;
-        let _ = written.expect("a majority has it");
-        for node in &nodes {
-            let unready = async {
-                while node.status().expect("a member").ready {
-                    sleep(Duration::from_millis(50)).await;
-                }
-            };
-            let unready = timeout(Duration::from_mins(1), unready).await;
-            unready.expect("the replicas differ");
-        }
-    }
 
     fn replica(epoch: u64, checkpoints: &[(u64, u64)]) -> Fingerprints {
         Fingerprints {

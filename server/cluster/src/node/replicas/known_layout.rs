@@ -47,7 +47,7 @@ impl KnownLayout {
     }
 
     /// Makes this a node that has not heard of any split yet.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub(crate) fn forget_splits(&self) {
         self.count
             .store(self.founding.count().get(), Ordering::SeqCst);

@@ -234,25 +234,15 @@ impl<S: StateMachine> Drop for Fence<'_, S> {
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
-    use tokio::time::Instant;
     use trandb_engine::Shard;
 
     use crate::{
         group::{ReplicaId, Settings, SnapshotPermits},
         ids::{GroupId, NodeId},
-        transport::{Request, Transport, TransportError},
+        transport::Offline,
     };
 
     use super::*;
-
-    struct Offline;
-
-    impl Transport for Offline {
-        async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
-            Err(TransportError::Unreachable(String::new()))
-        }
-    }
 
     fn created(index: u64) -> LogPosition {
         LogPosition { term: 1, index }
@@ -271,7 +261,7 @@ mod tests {
             epoch,
             id,
             state,
-            Arc::new(Offline),
+            Arc::new(Offline::default()),
             permits,
             &settings,
         );

@@ -271,46 +271,31 @@ pub(crate) fn confirm_claims(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
-    use crate::{ids::Epoch, node::loopback_cluster::cluster};
+    use crate::{group::ReplicaId, ids::Epoch};
 
     const SHARD: ShardId = ShardId(0);
 
-    /// Waits for a leadership, and returns it with a follower's confirmation of it.
-    async fn confirmed_leadership(all: &[Arc<Groups>]) -> (Leadership, Confirmation) {
-        let confirm = |groups: &Groups, leadership: &Leadership| {
-            let (voter, leader) = (groups.node, leadership.id().node);
-            let claim = confirmed_claim(groups, SHARD, leader)?;
-            (voter != leader && claim.term == leadership.term())
-                .then_some(Confirmation { voter, claim })
+    #[test]
+    fn only_a_voters_current_claim_suffices() {
+        let leadership = Leadership::of_voters(&[&[1, 2, 3]]);
+        let valid = Confirmation {
+            voter: NodeId(2),
+            claim: LeadershipClaim {
+                shard: SHARD,
+                epoch: Epoch::FIRST,
+                term: 1,
+                leader: leadership.id().created,
+                voter: ReplicaId::first(NodeId(2)).created,
+            },
         };
-        loop {
-            let mut replicas = all.iter().filter_map(|groups| groups.replica(SHARD));
-            if let Some(leadership) = replicas.find_map(|replica| replica.leadership().ok())
-                && let Some(confirmation) =
-                    all.iter().find_map(|groups| confirm(groups, &leadership))
-            {
-                return (leadership, confirmation);
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn only_a_voters_current_claim_suffices() {
-        let (nodes, mut all) = (cluster().await, Vec::new());
-        for node in &nodes {
-            all.push(node.joined().await.expect("a member").groups);
-        }
-        let (leadership, valid) = confirmed_leadership(&all).await;
         let suffices_after = |change: fn(&mut Confirmation)| {
             let mut confirmation = valid;
             change(&mut confirmation);
             confirmation.suffices(SHARD, &leadership)
         };
         assert!(suffices_after(|_| {}));
+        assert!(!valid.suffices(SHARD, &Leadership::of_voters(&[&[1, 2, 3, 4, 5]])));
         assert!(!suffices_after(|it| it.claim.term += 1));
         assert!(!suffices_after(
             |it| it.claim.epoch = Epoch(it.claim.epoch.0 + 1)

@@ -9,7 +9,7 @@
 //!
 //! None of them has any state that must survive: a new leader begins a new run.
 //!
-//! Tests: `node/tests/resharding.rs`; the simulated clusters of `integration-tests`, with a crash after each step.
+//! Tests: `nodes/resharding.rs` of `cluster-tests`; the simulated clusters of `integration-tests`, with a crash after each step.
 
 mod founding;
 mod preconditions;

@@ -1,11 +1,7 @@
 //! The votes and campaigns of one follower, node 3, whose leader is node 1.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
-};
+use std::sync::{Arc, atomic::Ordering::SeqCst};
 
-use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use trandb_engine::Shard;
 
@@ -21,27 +17,10 @@ use crate::{
         },
     },
     ids::{Epoch, GroupId, NodeId},
-    transport::{Request, Transport, TransportError},
+    transport::Offline,
 };
 
-#[derive(Default)]
-struct Others {
-    has_hung_up: AtomicBool,
-    calls: AtomicUsize,
-}
-
-impl Transport for Others {
-    async fn call(&self, _: &Address, _: Request, _: Instant) -> Result<Bytes, TransportError> {
-        self.calls.fetch_add(1, SeqCst);
-        Err(TransportError::Failed)
-    }
-
-    fn has_hung_up(&self, _: &Address) -> bool {
-        self.has_hung_up.load(SeqCst)
-    }
-}
-
-struct Follower(RaftGroup<Shard>, Arc<Others>);
+struct Follower(RaftGroup<Shard>, Arc<Offline>);
 
 fn replica(node: u64) -> ReplicaId {
     ReplicaId::first(NodeId(node))
@@ -53,7 +32,7 @@ async fn wait(ms: u64) {
 
 impl Follower {
     async fn new(has_hung_up: bool) -> Self {
-        let (settings, others) = (Settings::default(), Arc::new(Others::default()));
+        let (settings, others) = (Settings::default(), Arc::new(Offline::default()));
         others.has_hung_up.store(has_hung_up, SeqCst);
         let state = ReplicaState::new(
             GroupId::MEMBERS,

@@ -1,0 +1,393 @@
+//! A cluster whose nodes start, stop and crash on request.
+//!
+//! Machine 0 runs the node `n1`, and so on. A settled cluster of three has its members group led by machine 0, and
+//! shard 0 by machine 1.
+
+use std::{
+    num::{NonZeroU8, NonZeroU16},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::FutureExt as _;
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+use trandb_common::{Key, Partitioning, Value, wire::cluster as wire};
+use trandb_database::protocol::SUPPORTED;
+use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, VersionedValue};
+use trandb_storage::{DataDir, Fsync, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
+
+use super::network::{Port, Switch};
+use trandb_cluster::{
+    bootstrap::{ClusterConfig, JOIN_ONLY},
+    cluster_map::{ClusterMap, NodeInfo},
+    group::Settings,
+    node::{
+        AdminError, Config, ExitReason, GroupStatus, Node, NodeStatus, RecoveredGroup,
+        RecoveryMode, RequestError, Router, StoredNode,
+    },
+};
+
+/// The shard that tests read and write.
+pub(super) const SHARD: ShardId = ShardId(0);
+pub(super) const DEAD_AFTER_SECONDS: u64 = 8;
+/// The size of a segment of the journal.
+pub(super) const SEGMENT_BYTES: u64 = 128 << 10;
+/// Time between two checks of a condition, and between two writes of a disk.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) struct Cluster {
+    pub(super) network: Switch,
+    pub(super) machines: Vec<Machine>,
+}
+
+pub(super) struct Machine {
+    /// The configuration of the next start.
+    pub(super) config: Config,
+    pub(super) disk: Option<SimulatedDisk>,
+    pub(super) fsync: Fsync,
+    process: Option<Process>,
+}
+
+struct Process {
+    node: Node,
+    port: Port,
+    disk_writer: Option<JoinHandle<()>>,
+}
+
+pub(super) fn after(seconds: u64) -> Instant {
+    Instant::now() + Duration::from_secs(seconds)
+}
+
+/// Waits until a condition holds. Fails if it takes longer than `seconds`.
+pub(super) async fn within(seconds: u64, what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = after(seconds);
+    while !holds() {
+        assert!(Instant::now() < deadline, "not within {seconds} s: {what}");
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Fails unless a condition holds for `seconds`.
+pub(super) async fn throughout(seconds: u64, what: &str, mut holds: impl FnMut() -> bool) {
+    let end = after(seconds);
+    while Instant::now() < end {
+        assert!(holds(), "not for {seconds} s: {what}");
+        sleep(5 * POLL_INTERVAL).await;
+    }
+}
+
+pub(super) fn name(machine: usize) -> String {
+    format!("n{}", machine + 1)
+}
+
+pub(super) fn key(text: &str) -> Key {
+    Key::new(text).expect("legal")
+}
+
+pub(super) fn value(text: &str) -> Value {
+    Value::try_from(text).expect("legal")
+}
+
+/// A text of 32 KiB. It spans so many sectors that a power cut tears it unless it is synced.
+pub(super) fn large_text() -> String {
+    "v".repeat(32 << 10)
+}
+
+pub(super) fn put(name: &str, text: &str) -> Command {
+    Command::Put {
+        key: key(name),
+        value: value(text),
+        condition: Condition::default(),
+    }
+}
+
+fn node_info(machine: usize) -> NodeInfo {
+    NodeInfo {
+        name: name(machine),
+        peer_addr: format!("{}:8081", name(machine)),
+        client_addr: format!("{}:8080", name(machine)),
+        zone: String::new(),
+    }
+}
+
+async fn write_journal(journal: Arc<Journal>) {
+    while journal.step().is_ok() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Cluster {
+    /// Creates the founders of a cluster with one shard of three replicas, in memory. None runs yet.
+    pub(super) fn new(founders: usize) -> Self {
+        let random = Arc::new(AtomicU64::new(1));
+        let config = Config {
+            info: node_info(0),
+            seeds: (0..founders).map(|it| node_info(it).peer_addr).collect(),
+            bootstrap_expect: founders,
+            cluster: ClusterConfig {
+                shards: NonZeroU16::MIN,
+                partitioning: Partitioning::NONE,
+                replicas: NonZeroU8::new(3).expect("not 0"),
+                version_epoch: 1,
+                outcome_bytes: 1_000_000,
+                protocol: SUPPORTED.newest,
+            },
+            memory_limit: 1 << 30,
+            settings: Settings::default(),
+            dead_after: Duration::from_secs(DEAD_AFTER_SECONDS),
+            recovery: RecoveryMode::Manual,
+            random: Arc::new(move || u128::from(random.fetch_add(1, Ordering::Relaxed))),
+            wall_clock: Arc::new(|| LogTime(1_000_000)),
+        };
+        let machine = |index| Machine {
+            config: Config {
+                info: node_info(index),
+                ..config.clone()
+            },
+            disk: None,
+            fsync: Fsync::Always,
+            process: None,
+        };
+        Self {
+            network: Switch::default(),
+            machines: (0..founders).map(machine).collect(),
+        }
+    }
+
+    pub(super) fn with(mut self, change: impl Fn(&mut Config)) -> Self {
+        for machine in &mut self.machines {
+            change(&mut machine.config);
+        }
+        self
+    }
+
+    pub(super) fn with_shards(self, shards: u16, replicas: u8) -> Self {
+        self.with(|config| {
+            config.cluster.shards = shards.try_into().expect("not 0");
+            config.cluster.replicas = replicas.try_into().expect("not 0");
+        })
+    }
+
+    pub(super) fn on_disks(mut self, fsync: Fsync) -> Self {
+        for (seed, machine) in (1..).zip(&mut self.machines) {
+            (machine.disk, machine.fsync) = (Some(SimulatedDisk::new(seed)), fsync);
+        }
+        self
+    }
+
+    /// Starts all nodes, and waits until the cluster has settled.
+    pub(super) async fn run(mut self) -> Self {
+        self.start_all();
+        self.settle().await;
+        self
+    }
+
+    /// Adds a machine without a disk, whose node only joins.
+    pub(super) fn add(&mut self) -> usize {
+        let new = self.copy(0);
+        let machine = &mut self.machines[new];
+        machine.config.info = node_info(new);
+        machine.config.bootstrap_expect = JOIN_ONLY;
+        machine.disk = None;
+        new
+    }
+
+    /// Adds a machine with the configuration of another one, and a copy of its disk.
+    pub(super) fn copy(&mut self, original: usize) -> usize {
+        let original = &self.machines[original];
+        self.machines.push(Machine {
+            config: original.config.clone(),
+            disk: original.disk.as_ref().map(SimulatedDisk::duplicate),
+            fsync: original.fsync,
+            process: None,
+        });
+        self.machines.len() - 1
+    }
+
+    pub(super) fn start(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        let options = JournalOptions {
+            fsync: machine.fsync,
+            segment_bytes: SEGMENT_BYTES,
+            driver: JournalDriver::Owner,
+            ..JournalOptions::default()
+        };
+        let stored = machine.disk.clone().map(|disk| {
+            let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
+            StoredNode::load(&directory, options, &machine.config).expect("its own directory")
+        });
+        let journal = stored.as_ref().map(|stored| Arc::clone(stored.journal()));
+        let (port, incoming) = self.network.plug(at, &machine.config.info.peer_addr);
+        let node = Node::start_from(stored, machine.config.clone(), port.clone(), incoming);
+        machine.process = Some(Process {
+            node: node.expect("a legal configuration"),
+            port,
+            disk_writer: journal.map(|journal| tokio::spawn(write_journal(journal))),
+        });
+    }
+
+    /// Starts the nodes that do not run.
+    pub(super) fn start_all(&mut self) {
+        for at in 0..self.machines.len() {
+            if self.machines[at].process.is_none() {
+                self.start(at);
+            }
+        }
+    }
+
+    /// Starts a node, and waits until it is a member.
+    pub(super) async fn join(&mut self, at: usize) {
+        self.start(at);
+        within(5, "the node joins", || self.node(at).status().is_some()).await;
+    }
+
+    /// Cuts the power of machines.
+    pub(super) fn crash(&mut self, machines: &[usize]) {
+        for at in machines {
+            let machine = &mut self.machines[*at];
+            let process = machine.process.take().expect("a running node");
+            process.port.unplug();
+            // The tasks of the node end in the background, with a disk that no other node will read.
+            machine.disk = machine.disk.as_ref().map(SimulatedDisk::duplicate);
+            machine.disk.iter().for_each(SimulatedDisk::crash);
+            tokio::spawn(async move {
+                process.node.stop(Instant::now()).await;
+                process.disk_writer.iter().for_each(JoinHandle::abort);
+            });
+        }
+    }
+
+    /// Stops a node as planned.
+    pub(super) async fn stop(&mut self, at: usize) {
+        self.node(at).stop(after(10)).await;
+        self.crash(&[at]);
+    }
+
+    /// Waits until all running nodes are ready, and all groups have the voters and leaders of the map.
+    pub(super) async fn settle(&self) {
+        let is_settled = |node: &Node| {
+            let Some((status, map)) = node.status().zip(node.map()) else {
+                return false;
+            };
+            let is_placed = |map: &ClusterMap, group: &GroupStatus| {
+                let placement = group.shard.and_then(|shard| map.placement(shard));
+                let placement = placement.unwrap_or(map.members_placement());
+                group.leader == Some(placement.leader) && group.voters == [placement.voters.clone()]
+            };
+            status.ready && status.groups.iter().all(|it| is_placed(&map, it))
+        };
+        let processes = || self.machines.iter().filter_map(|it| it.process.as_ref());
+        within(30, "the cluster settles", || {
+            processes().all(|process| is_settled(&process.node))
+        })
+        .await;
+    }
+
+    pub(super) fn node(&self, at: usize) -> &Node {
+        let process = self.machines[at].process.as_ref();
+        &process.expect("a running node").node
+    }
+
+    pub(super) fn disk(&self, at: usize) -> &SimulatedDisk {
+        self.machines[at].disk.as_ref().expect("a disk")
+    }
+
+    pub(super) fn router(&self, at: usize) -> &Router {
+        self.node(at).router().expect("a member")
+    }
+
+    pub(super) fn status(&self, at: usize) -> NodeStatus {
+        self.node(at).status().expect("a member")
+    }
+
+    pub(super) fn is_ready(&self, at: usize) -> bool {
+        self.node(at).status().is_some_and(|status| status.ready)
+    }
+
+    pub(super) fn exit_reason(&self, at: usize) -> Option<ExitReason> {
+        tokio::task::unconstrained(self.node(at).exit_reason()).now_or_never()
+    }
+
+    /// The member on the machine `of`, as `/cluster` shows it at the machine `at`.
+    pub(super) fn member(&self, at: usize, of: usize) -> wire::MemberStatus {
+        let mut members = self.status(at).report().report.status.members.into_iter();
+        let member = members.find(|member| member.name == name(of));
+        member.expect("a member")
+    }
+
+    /// The problems that `/cluster` shows at a machine, such as `n2 disk_full`.
+    pub(super) fn problems(&self, at: usize) -> Vec<String> {
+        let problems = self.status(at).report().problems.into_iter();
+        problems
+            .map(|it| format!("{} {}", it.member, it.kind))
+            .collect()
+    }
+
+    pub(super) async fn remove(&self, at: usize, removed: usize) {
+        let done = self.node(at).remove_member(&name(removed), after(5)).await;
+        assert_eq!(done, Ok(()));
+    }
+
+    pub(super) async fn recover(
+        &self,
+        at: usize,
+        dead: &[usize],
+    ) -> Result<Vec<RecoveredGroup>, AdminError> {
+        let dead: Vec<_> = dead.iter().copied().map(name).collect();
+        self.node(at).recover(&dead, &[], after(10)).await
+    }
+
+    /// Sends a command once, and waits for a second at most.
+    pub(super) async fn execute(
+        &self,
+        at: usize,
+        command: &Command,
+    ) -> Result<Reply, RequestError> {
+        self.router(at).execute(SHARD, command, after(1)).await
+    }
+
+    /// Writes a key. Waits for an election if necessary.
+    pub(super) async fn write(&self, at: usize, name: &str, text: &str) {
+        let deadline = after(10);
+        while let Err(error) = self.execute(at, &put(name, text)).await {
+            assert!(Instant::now() < deadline, "no write: {error}");
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Reads a key within `seconds`.
+    pub(super) async fn try_read(
+        &self,
+        at: usize,
+        name: &str,
+        seconds: u64,
+    ) -> Result<Option<VersionedValue>, RequestError> {
+        match self
+            .router(at)
+            .read(SHARD, &key(name), after(seconds))
+            .await?
+        {
+            ReadReply::Done(found) => Ok(found),
+            ReadReply::Expiring(found, _) => Ok(Some(found)),
+            ReadReply::Locked(holder) => panic!("locked by {holder:?}"),
+        }
+    }
+
+    /// Reads a key that must exist. Waits for an election if necessary.
+    pub(super) async fn read(&self, at: usize, name: &str) -> VersionedValue {
+        let found = self.try_read(at, name, 10).await.expect("a leader");
+        found.expect("the key exists")
+    }
+
+    /// Fails unless a node refuses reads for three seconds.
+    pub(super) async fn assert_unavailable(&self, at: usize) {
+        let read = self.try_read(at, "k", 3).await;
+        assert_eq!(read.map(drop), Err(RequestError::Unavailable));
+    }
+}

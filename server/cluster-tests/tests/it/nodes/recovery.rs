@@ -1,0 +1,172 @@
+//! Shards that have lost the majority of their replicas.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trandb_storage::{Fsync, disk::SimulatedDisk};
+
+use super::cluster::{Cluster, SHARD, put, throughout, value, within};
+use trandb_cluster::{
+    ids::{Epoch, NodeId},
+    node::{AdminError, ExitReason, RecoveryMode},
+};
+
+#[tokio::test(start_paused = true)]
+async fn most_complete_replica_goes_on_whichever_node_is_asked() {
+    let mut cluster = Cluster::new(5).with_shards(1, 5).run().await;
+    cluster.write(1, "k", "old").await;
+    cluster.network.isolate(&[4]);
+    cluster.write(1, "k", "new").await;
+    let before = cluster.read(2, "k").await;
+    sleep(Duration::from_millis(200)).await;
+    cluster.crash(&[0, 1, 3]);
+    cluster.network.heal();
+
+    // The survivors still count the dead leaders as active.
+    let recovered = cluster.recover(4, &[0, 1, 3]).await.expect("recovered");
+    let groups = recovered.iter().map(|it| (it.shard, it.epoch, it.is_empty));
+    assert_eq!(
+        groups.collect::<Vec<_>>(),
+        [(None, Epoch(2), false), (Some(SHARD), Epoch(2), false)]
+    );
+    assert_eq!(recovered[1].survivor, NodeId(3));
+    let after = cluster.read(4, "k").await;
+    assert_eq!(after.value, value("new"));
+    assert_ne!(after.version, before.version);
+
+    within(5, "the other replica is copied", || {
+        cluster.member(2, 4).holds == 1
+    })
+    .await;
+    assert_eq!(cluster.recover(4, &[0, 1, 3]).await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_node_must_answer_or_be_named() {
+    let mut cluster = Cluster::new(3).run().await;
+    cluster.crash(&[1]);
+    cluster.remove(0, 2).await;
+    cluster.write(0, "k", "kept").await;
+    let alive = AdminError::MemberAlive("n3".to_owned());
+    assert_eq!(cluster.recover(0, &[1, 2]).await, Err(alive));
+    assert_eq!(cluster.recover(0, &[1]).await, Ok(Vec::new()));
+
+    cluster.crash(&[2]);
+    for (dead, missing) in [(1, "n3"), (2, "n2")] {
+        let refusal = AdminError::MayHoldNewerData(missing.to_owned());
+        assert_eq!(cluster.recover(0, &[dead]).await, Err(refusal));
+        let groups = cluster.status(0).groups;
+        assert!(groups.iter().all(|group| group.epoch == Epoch::FIRST));
+    }
+    cluster.recover(0, &[1, 2]).await.expect("recovered");
+    assert_eq!(cluster.read(0, "k").await.value, value("kept"));
+}
+
+/// The members group keeps its majority, so only the shard asks for the missing nodes.
+#[tokio::test(start_paused = true)]
+async fn shard_waits_for_a_silent_node_that_is_not_named() {
+    let mut cluster = Cluster::new(5).run().await;
+    let holders: Vec<_> = (0..5)
+        .filter(|at| cluster.member(0, *at).holds == 1)
+        .collect();
+    let (survivor, dead) = (holders[0], &holders[1..]);
+    cluster.crash(dead);
+    let refused = cluster.recover(survivor, &dead[..1]).await;
+    assert!(matches!(refused, Err(AdminError::MayHoldNewerData(_))));
+    let recovered = cluster.recover(survivor, dead).await.expect("recovered");
+    let groups: Vec<_> = recovered.iter().map(|group| group.shard).collect();
+    assert_eq!(groups, [Some(SHARD)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_that_come_back_serve_nothing_of_their_epoch() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.write(0, "k", "old").await;
+    cluster.crash(&[1, 2]);
+    cluster.recover(0, &[1, 2]).await.expect("recovered");
+    cluster.write(0, "k", "new").await;
+    let written = cluster.read(0, "k").await;
+
+    // The new epoch survives a power cut.
+    cluster.crash(&[0]);
+    cluster.join(0).await;
+    assert_eq!(cluster.read(0, "k").await, written);
+
+    // They are a majority of the old voters, and have heard of the recovery only at their start.
+    cluster.start_all();
+    for at in [1, 2] {
+        cluster.node(at).joined().await.expect("a member");
+    }
+    cluster.network.isolate(&[0]);
+    cluster.assert_unavailable(1).await;
+    assert!(cluster.execute(2, &put("k", "lost")).await.is_err());
+
+    cluster.network.heal();
+    cluster.settle().await;
+    cluster.crash(&[0]);
+    assert_eq!(cluster.read(1, "k").await, written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn isolated_nodes_learn_of_a_recovery_when_the_network_is_back() {
+    let cluster = Cluster::new(3).run().await;
+    cluster.network.isolate(&[0]);
+    cluster.recover(0, &[1, 2]).await.expect("recovered");
+    cluster.remove(0, 2).await;
+    cluster.write(0, "k", "new").await;
+
+    cluster.network.heal();
+    within(15, "the removed node ends", || {
+        cluster.exit_reason(2) == Some(ExitReason::Removed)
+    })
+    .await;
+    within(10, "the member has a replica", || {
+        cluster.member(0, 1).holds == 1
+    })
+    .await;
+    assert_eq!(cluster.read(1, "k").await.value, value("new"));
+}
+
+/// Replaces two of the three replicas of a shard by empty nodes. Returns whether the shard recovers by itself.
+async fn recovers(mode: RecoveryMode, leader_survives: bool) -> bool {
+    let mut cluster = Cluster::new(5).with(|config| config.recovery = mode);
+    // Without disks, no task looks for lost majorities in the manual mode.
+    if mode == RecoveryMode::Manual {
+        cluster = cluster.on_disks(Fsync::Always);
+    }
+    let mut cluster = cluster.run().await;
+    cluster.write(0, "k", "kept").await;
+    sleep(Duration::from_millis(200)).await;
+    let mut holders: Vec<_> = (0..5)
+        .filter(|at| cluster.member(0, *at).holds == 1)
+        .collect();
+    holders.sort_by_key(|at| cluster.router(*at).is_leader_of(SHARD) != leader_survives);
+    let (survivor, lost) = (holders[0], &holders[1..]);
+    let is_recovered = |cluster: &Cluster| cluster.status(survivor).groups[1].epoch > Epoch::FIRST;
+
+    cluster.crash(lost);
+    throughout(3, "they may come back", || !is_recovered(&cluster)).await;
+    for at in lost {
+        let disk = &mut cluster.machines[*at].disk;
+        *disk = disk.as_ref().map(|_| SimulatedDisk::new(1));
+    }
+    cluster.start_all();
+    sleep(Duration::from_secs(5)).await;
+    is_recovered(&cluster) && cluster.read(survivor, "k").await.value == value("kept")
+}
+
+#[tokio::test(start_paused = true)]
+async fn manual_mode_never_recovers() {
+    assert!(!recovers(RecoveryMode::Manual, true).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn auto_if_leader_recovers_only_from_the_leader() {
+    assert!(recovers(RecoveryMode::AutoIfLeader, true).await);
+    assert!(!recovers(RecoveryMode::AutoIfLeader, false).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn auto_recovers_from_a_follower() {
+    assert!(recovers(RecoveryMode::Auto, false).await);
+}

@@ -1,0 +1,127 @@
+//! The inside of a node, for `trandb-cluster-tests`. The shipped server is built without this module.
+
+use trandb_engine::{Command, Shard, ShardId};
+
+use super::{
+    Node, Router,
+    peer_request::{ForwardedRequest, PeerRequest},
+    replicas::replica::Replica,
+    requests::shard_request::ShardRequest,
+};
+use crate::{
+    bootstrap::BootstrapRequest,
+    codec::decode,
+    group::{ChangeError, Group as _, RaftGroup, ReplicaId},
+    ids::{GroupId, NodeId},
+};
+
+impl Node {
+    /// The router, from the node's joining on, also after the node has stopped.
+    pub fn router(&self) -> Option<&Router> {
+        Some(&self.member.get()?.router)
+    }
+
+    /// This node's replica of a shard.
+    pub fn probe(&self, shard: ShardId) -> Option<ReplicaProbe> {
+        self.groups()?.replica(shard).map(ReplicaProbe)
+    }
+
+    /// Whether the node's map places a replica of the shard on this node.
+    pub fn should_hold(&self, shard: ShardId) -> bool {
+        self.groups().expect("a member").should_hold(shard)
+    }
+
+    /// Makes this a node that has not heard of any split yet.
+    pub fn forget_splits(&self) {
+        self.groups().expect("a member").layout.forget_splits();
+    }
+}
+
+/// Inspects and disturbs one replica of a shard.
+pub struct ReplicaProbe(RaftGroup<Replica>);
+
+impl ReplicaProbe {
+    /// The replica's id, which changes when the replica is replaced.
+    pub fn id(&self) -> ReplicaId {
+        self.0.id()
+    }
+
+    /// The index of the last entry of its log.
+    pub fn last_index(&self) -> u64 {
+        self.0.last_position().expect("a log").index
+    }
+
+    /// The number of entries that followers were told are committed.
+    pub fn announced_commit(&self) -> u64 {
+        self.0.announced_commit()
+    }
+
+    /// Acts as if a follower had been told that the next entry is committed.
+    pub fn announce_next_entry(&self) {
+        self.0.announce_next_entry();
+    }
+
+    /// Changes this replica's shard without the group's knowledge.
+    pub fn tamper(&self, change: impl FnOnce(&mut Shard)) {
+        self.0.tamper(|replica| change(replica.shard_mut()));
+    }
+
+    /// Asks the replica on another node to take over as the leader.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {
+        self.0.transfer_leadership(to).await
+    }
+
+    /// Purges all applied entries from its log.
+    pub async fn compact_log(&self) -> Result<(), ChangeError> {
+        self.0.compact_log().await
+    }
+
+    /// Stops the replica without replacing it, as a failure does.
+    pub async fn fail(&self) {
+        self.0.shutdown().await;
+    }
+}
+
+/// Whether a request between nodes is a read or a command for a shard.
+pub fn is_shard_request(group: GroupId, body: &[u8]) -> bool {
+    group == GroupId::NODE
+        && matches!(
+            decode(body),
+            Some(PeerRequest::ConfirmingRead(..) | PeerRequest::Shard(_))
+        )
+}
+
+/// The first protocol version that can decode a request between nodes.
+pub fn first_version(group: GroupId, body: &[u8]) -> u16 {
+    if group == GroupId::BOOTSTRAP {
+        let request = decode(body).expect("a request");
+        return match request {
+            BootstrapRequest::ProbeWithObstacles { .. } => 12,
+            BootstrapRequest::Probe { .. } => 7,
+            _ => 1,
+        };
+    }
+    let carried = |request: ForwardedRequest| match request.operation {
+        ShardRequest::Execute(Command::Resolve(_)) => 7,
+        ShardRequest::Execute(Command::Batch(batch)) => {
+            let is_new = |command| {
+                matches!(
+                    command,
+                    Command::Resolve(_) | Command::Enqueue { .. } | Command::Dequeue { .. }
+                )
+            };
+            if batch.commands().any(is_new) { 7 } else { 4 }
+        }
+        ShardRequest::ReadBatch(_) | ShardRequest::List(_) => 4,
+        operation => operation.added_in().map_or(1, |version| version.0),
+    };
+    match decode(body).expect("a request") {
+        PeerRequest::Shard(request) => carried(request),
+        PeerRequest::TracedShard(request) => carried(request).max(3),
+        PeerRequest::Time => 4,
+        PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
+        PeerRequest::ReserveMemory(..) => 7,
+        PeerRequest::Usage => 12,
+        _ => 1,
+    }
+}
