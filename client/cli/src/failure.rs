@@ -400,6 +400,13 @@ impl From<trandb_archive::Error> for Failure {
             Error::Mirror(MirrorError::Incomplete) => {
                 Self::new(Exit::RetryLater, error.to_string())
             }
+            Error::Mirror(MirrorError::Unconfirmed {
+                may_have_expired: true,
+                ..
+            }) => Self::new(Exit::Refused, error.to_string()).with_hint(
+                "each write or expiry in the target changes the code. If its keys keep expiring, save them, and \
+                 delete them there with `trandb delete`",
+            ),
             error => Self::new(Exit::Refused, error.to_string()),
         }
     }

@@ -69,8 +69,10 @@ pub enum MirrorError {
         deleted: u64,
         /// The number of the other keys.
         overwritten: u64,
-        /// The confirmation. It is valid until a key of the target is written.
+        /// The confirmation. It is valid until a key of the target is written, is deleted or expires.
         code: String,
+        /// Whether another code was given, which the expiry of a key may have made invalid.
+        may_have_expired: bool,
     },
     /// Too much has changed during a copy.
     #[error(

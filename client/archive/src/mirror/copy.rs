@@ -3,15 +3,15 @@
 //! A copy deletes and overwrites keys of the target. It needs no confirmation if those keys were copied from this
 //! source, and the source has lost nothing since. Otherwise it needs a confirmation code.
 //!
-//! The code depends on the versions of the target's keys, so that an old command does not confirm another copy after a
-//! promotion. It covers the version of each key without a time to live, and the greatest version of all keys. So the
-//! code can miss a write of a key with a time to live, if that write leaves the greatest version unchanged.
+//! The code covers the version of each key of the target, so it confirms only the data that it was printed for. An
+//! expiry changes the code too. The greatest version cannot stand for the keys that expire, because each shard counts
+//! its own versions.
 
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{KeyInfo, Mutation, Version};
+use trandb_client::{KeyInfo, Mutation};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
@@ -37,8 +37,10 @@ struct Survey {
     overwritten: u64,
     has_source_keys: bool,
     is_source_being_restored: bool,
-    /// The versions of the keys that do not expire, and the greatest version of all.
-    versions: (Digest, Option<Version>),
+    /// Whether a key of the target has a time to live.
+    has_ttls: bool,
+    /// The version of each key of the target, and whether the key has a time to live.
+    versions: Digest,
 }
 
 impl Survey {
@@ -52,13 +54,9 @@ impl Survey {
                 Pair::OnlyInSource(_) => continue,
             };
             *count += 1;
-            survey.versions.1 = survey.versions.1.max(Some(listed.version));
-            if listed.ttl.is_none() {
-                survey
-                    .versions
-                    .0
-                    .add(hash(&listed.key, listed.version.to_string().as_bytes()));
-            }
+            survey.has_ttls |= listed.ttl.is_some();
+            let facts = format!("{} {}", listed.version, listed.ttl.is_some());
+            survey.versions.add(hash(&listed.key, facts.as_bytes()));
         }
         Ok(survey)
     }
@@ -183,7 +181,8 @@ impl Mirror {
         };
         let code = survey.code(source, target);
         let start_over = self.memory().start_over.clone();
-        if start_over.and_then(|it| it.confirmation).as_ref() == Some(&code) {
+        let given = start_over.and_then(|it| it.confirmation);
+        if given.as_ref() == Some(&code) {
             return Ok(());
         }
         Err(MirrorError::Unconfirmed {
@@ -191,6 +190,8 @@ impl Mirror {
             deleted: survey.deleted,
             overwritten: survey.overwritten,
             code,
+            // The keys of a mirror do not expire.
+            may_have_expired: given.is_some() && survey.has_ttls && target.state.is_none(),
         })
     }
 }

@@ -68,6 +68,9 @@ async fn code_confirms_one_copy_over_the_present_keys() {
     };
     mirror(&source, &target, "", 4).await;
     let mut options = confirmation("--start-over").await;
+    target.ok("put z 1 --ttl 1h");
+    let refusal = mirror(&source, &target, &options, 4).await;
+    assert!(refusal.contains("keep expiring"), "{refusal}");
     for write in ["put z 2", "delete own"] {
         target.ok(write);
         options = confirmation(&options).await;

@@ -151,9 +151,32 @@ impl Mirrored {
             && self.last_copy.is_some()
             && confirms
         {
+            self.check_code_covers_no_later_write(source, &code).await;
             let confirmation = Some(code);
             (self.start_over, self.last_copy) = (Some(StartOver { confirmation }), None);
             self.seen.add("confirmed start over");
+        }
+    }
+
+    /// Checks that `code` is refused while the target has a newer key, in any shard and with a time to live.
+    async fn check_code_covers_no_later_write(&self, source: &Source, code: &str) {
+        let client = self.target.client();
+        for key in (0..6).map(|number| format!("late{number}")) {
+            let put = client.put(&key, "v").ttl(Duration::from_hours(24));
+            put.await.expect("written");
+            let confirmation = Some(code.to_owned());
+            let mirror = Mirror::new(
+                source.site.client(),
+                self.target.client(),
+                String::new(),
+                Some(StartOver { confirmation }),
+            );
+            let ended = mirror.run(&|_| {}, sleep(Duration::from_secs(2))).await;
+            assert!(
+                matches!(ended, Err(Error::Mirror(MirrorError::Unconfirmed { .. }))),
+                "an old code has confirmed the loss of {key}: {ended:?}"
+            );
+            client.delete(&key).await.expect("deleted");
         }
     }
 
