@@ -2,7 +2,8 @@
 //!
 //! 1. The origin is read once, so that damage is found before anything is written.
 //! 2. A [`RestoreRecord`] in the target says what is being restored. A resume continues only that.
-//! 3. Each block is written in one transaction. A resume writes only the keys that are missing or expire.
+//! 3. The keys are written in transactions that check the record. So a target that has lost its data gets no further
+//!    keys, which would look like a whole database. A resume writes only the keys that are missing or expire.
 //! 4. The target is read back and compared. Only then is the record deleted.
 
 mod record;
@@ -18,6 +19,7 @@ pub use self::record::RestoreRecord;
 use self::verification::Expected;
 use crate::{
     archive::{Moment, MomentPlace},
+    blocks::{entry_bytes, groups},
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::{self, STATE_KEY},
@@ -117,13 +119,13 @@ pub async fn restore<O: Origin>(
     let mut written = async {
         while let Some(next) = block.take() {
             expected.add(&next);
-            in_flight.spawn(write_block(
-                target.clone(),
-                next,
-                first_key.is_some() || is_narrow,
-            ));
-            if in_flight.len() >= CONCURRENCY {
-                join_next(&mut in_flight).await?;
+            // A full block leaves no room for the check of the record.
+            for group in groups(next, entry_bytes) {
+                let may_exist = first_key.is_some() || is_narrow;
+                in_flight.spawn(write_block(target.clone(), group, may_exist, version));
+                if in_flight.len() >= CONCURRENCY {
+                    join_next(&mut in_flight).await?;
+                }
             }
             block = reader.next_block().await?;
         }
@@ -258,7 +260,13 @@ async fn read_block(target: &Client, block: &Block) -> Result<Vec<Option<Entry>>
     Ok(found)
 }
 
-async fn write_block(target: Client, mut block: Block, may_exist: bool) -> Result<(), Error> {
+/// Writes `block` in one transaction. Fails if the restore has a `record`, and the target no longer has that version.
+async fn write_block(
+    target: Client,
+    mut block: Block,
+    may_exist: bool,
+    record: Option<Version>,
+) -> Result<(), Error> {
     if may_exist {
         let mut found = read_block(&target, &block).await?.into_iter();
         // A key that expires is written again, so that the verification knows how long it lasts.
@@ -268,16 +276,22 @@ async fn write_block(target: Client, mut block: Block, may_exist: bool) -> Resul
         .into_iter()
         .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
     let operations = TransactionOps {
+        checks: record.map(RestoreRecord::check).into_iter().collect(),
         writes: writes.collect(),
         ..TransactionOps::default()
     };
-    if !operations.is_empty() {
-        operations.validate().map_err(RestoreError::InvalidBlock)?;
-        target
-            .commit_under_new_id(&operations, &Predicates::default())
-            .await?;
+    if operations.writes.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    operations.validate().map_err(RestoreError::InvalidBlock)?;
+    match target
+        .commit_under_new_id(&operations, &Predicates::default())
+        .await
+    {
+        Ok(_) => Ok(()),
+        Err(error) if error.is_conflict() => Err(RestoreError::Overtaken.into()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn join_next(in_flight: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {

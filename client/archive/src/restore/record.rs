@@ -70,6 +70,14 @@ impl RestoreRecord {
         replace(target, version, Mutation::put(key(), value, None)).await
     }
 
+    /// The condition that the record still has `version`.
+    pub(super) fn check(version: Version) -> Check {
+        Check {
+            key: key(),
+            version: Some(version),
+        }
+    }
+
     /// Deletes the record that has `version`.
     pub(super) async fn delete(target: &Client, version: Version) -> Result<(), Error> {
         replace(target, Some(version), Mutation::Delete { key: key() })

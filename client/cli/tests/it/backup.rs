@@ -89,7 +89,7 @@ fn assert_incomplete(ran: &Ran) {
 }
 
 #[test]
-fn restore_writes_each_block_in_one_transaction() {
+fn restore_splits_only_a_full_block() {
     for count in [0, 1, 4, 5, BLOCKS] {
         let keys = |number| if number == 1 { 1_024 } else { 3 };
         let blocks: Vec<_> = (0..count).map(|at| block(at, keys(at))).collect();
@@ -103,7 +103,7 @@ fn restore_writes_each_block_in_one_transaction() {
         let requests = fake.requests();
         let commits = requests.iter().filter(|line| line.starts_with("POST"));
         // The record is written and deleted, and the last request acknowledges.
-        assert_eq!(commits.count(), count + 3);
+        assert_eq!(commits.count(), count + usize::from(count > 1) + 3);
     }
 }
 
@@ -111,7 +111,8 @@ fn restore_writes_each_block_in_one_transaction() {
 fn restore_fails_with_any_one_block() {
     for failing in 0..BLOCKS {
         let mut blocks = blocks();
-        blocks[failing] = block(failing, 1_025);
+        // No transaction may write a key twice.
+        blocks[failing].extend(block(failing, 1));
         let file = File::with(&frames(blocks).concat());
         assert_incomplete(&trandb_at(&Fake::start().url(), &["restore", &file.path]));
     }

@@ -1,18 +1,19 @@
 //! A restore that is killed and resumed, while its target and its archive change.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
+use tokio::time::sleep;
 use trandb_archive::{
     Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Time, restore,
 };
-use trandb_backup::Block;
+use trandb_backup::{Block, RESTORE_KEY};
 
 use super::{
-    World,
-    followed::read,
-    site::{Fuse, Site},
-    source::{Keys, assert_same, keys_of, values},
+    Seen, World,
+    followed::{Followed, read},
+    site::{Fuse, Loss, Site, TrueClock},
+    source::{Keys, Source, assert_same, keys_of, values},
 };
 
 /// A moment in small blocks, so that a restore has many steps.
@@ -163,4 +164,37 @@ impl World {
             self.seen.add("restore that differs");
         }
     }
+}
+
+/// A part of the keys without the record would be backed up, and displace the whole backups.
+#[tokio::test(start_paused = true)]
+async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
+    let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
+    let (mut source, mut followed) = (Source::start(clock), Followed::new(clock, &Seen::default()));
+    for _ in 0..8 {
+        source.write(&mut rng).await;
+    }
+    followed.ensure_running(&source.site);
+    sleep(Duration::from_secs(2)).await;
+    followed.kill().await;
+    let moment = || followed.archive().moment(None).expect("a moment");
+    let (whole, mut failures) = (values(source.present()), 0);
+    for second in 0..8 {
+        let target = Site::start("target", clock);
+        target.delay("/transactions", Duration::from_secs(1));
+        let (first, ()) = tokio::join!(attempt(&target, moment(), false, 0, &mut rng), async {
+            sleep(Duration::from_millis(1_000 * second + 500)).await;
+            target.restart(Loss::All, async |_| {}).await;
+        });
+        failures += usize::from(first.expect("no kill").is_err());
+        let keys = keys_of(&target.client(), 0).await;
+        assert!(
+            keys.is_empty() || keys.contains_key(RESTORE_KEY) || values(&keys) == whole,
+            "a loss after {second} s leaves {keys:?}"
+        );
+        let resumed = attempt(&target, moment(), true, 0, &mut rng).await;
+        resumed.expect("no kill").expect("restored");
+        assert_eq!(values(&keys_of(&target.client(), 0).await), whole);
+    }
+    assert!(failures > 0, "no loss has interrupted a restore");
 }
