@@ -38,7 +38,7 @@ mod source;
 mod time;
 
 pub use self::{
-    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, Period, Verified},
+    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, NamedChain, Period, Verified},
     blocks::groups,
     database::Place,
     error::{Error, MirrorError, RestoreError},

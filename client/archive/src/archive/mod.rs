@@ -18,14 +18,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use self::{
+    chain::NamedChain,
+    moment::{Moment, MomentPlace},
+    timeline::{Break, Period},
+};
 use self::{
     chain::{Chain, ListedChain},
     manifest::Manifest,
     timeline::Timeline,
-};
-pub use self::{
-    moment::{Moment, MomentPlace},
-    timeline::{Break, Period},
 };
 use crate::{
     error::Error,
@@ -179,6 +180,10 @@ impl Archive {
         let chains = self.chains()?;
         if !chains.is_empty() {
             return Ok(chains);
+        }
+        // The base of a chain is no single backup: it lacks the changes.
+        if let Some(chain) = NamedChain::at(&self.path) {
+            return Err(Error::NamedChain(chain));
         }
         let paths = names_in(&self.path)?
             .into_iter()

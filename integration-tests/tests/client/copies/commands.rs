@@ -1,6 +1,6 @@
 //! `trandb restore` and `trandb backup verify` on archives with gaps and wrong clocks.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{fs, path::Path, process::Stdio, time::Duration};
 
 use serde_json::json;
 use tokio::time::sleep;
@@ -95,4 +95,39 @@ async fn time_that_a_clock_has_shown_twice_needs_its_occurrence() {
         assert_eq!(run("get k", 0), value);
         run("delete k", 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn advice_for_a_chain_leads_to_its_changes() {
+    let ((source, mut followed), server) = (start(-20), TestServer::start());
+    save(&source, &mut followed, "base").await;
+    save(&source, &mut followed, "changed").await;
+    followed.stop().await;
+    let run = |arguments: &[&str], code| {
+        let ran = run_cli(server.address(), arguments, Stdio::null());
+        assert_eq!(ran.code, Some(code), "{arguments:?}: {ran:?}");
+        ran.stdout + &ran.stderr
+    };
+    let restore = |path: &Path, code| run(&["restore", path.to_str().expect("UTF-8")], code);
+    let word_after = |text: &str, words| {
+        let (_, rest) = text.split_once(words).expect(text);
+        rest.split([' ', ',']).next().expect("a word").to_owned()
+    };
+
+    // A copy from an object store may have any name.
+    let chain = followed.chains().remove(0);
+    let renamed = chain.with_file_name("download");
+    fs::rename(chain, &renamed).expect("moved");
+    let name = word_after(&restore(&renamed, 4), "under the name ");
+    let chain = renamed.with_file_name(name);
+    fs::rename(renamed, &chain).expect("moved");
+
+    let archive = word_after(&restore(&chain, 4), "name the directory ");
+    restore(Path::new(&archive), 0);
+    assert_eq!(run(&["get", "k"], 0), "changed");
+    run(&["delete", "k"], 0);
+
+    let warning = restore(&chain.join("base.backup"), 0);
+    assert_eq!(word_after(&warning, "name the directory "), archive);
+    assert_eq!(run(&["get", "k"], 0), "base");
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use trandb_archive::{Archive, Choice, Moment, MomentPlace, Time};
+use trandb_archive::{Archive, Choice, Moment, MomentPlace, NamedChain, Time};
 use trandb_backup::Block;
 
 use super::{
@@ -39,6 +39,10 @@ impl Origin {
             return Err(Failure::new(Exit::Refused, what)
                 .with_hint("--at needs the directory of `trandb backup --follow`"));
         }
+        warnings.extend(
+            NamedChain::of_base(path)
+                .map(|chain| format!("this file lacks the changes that lie beside it. {chain}")),
+        );
         Ok(Self::File(Box::new(file)))
     }
 

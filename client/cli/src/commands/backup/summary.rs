@@ -84,7 +84,9 @@ impl Summary {
 
     pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {
         // The time of a file is known only now. A restore from an archive has warned at its beginning.
-        let of_time = future_warning(self.time).filter(|_| self.warnings.is_empty());
+        let time = self.time.to_string();
+        let has_warned = self.warnings.iter().any(|it| it.starts_with(&time));
+        let of_time = future_warning(self.time).filter(|_| !has_warned);
         let of_keys = self.contents.lacks_keys.then(|| {
             "the backup lacks keys: its database was being restored, or was a mirror with an incomplete copy".to_owned()
         });
