@@ -4,7 +4,7 @@ use trandb_client::{Client, Mutation};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
-    expiry::with_ttl,
+    expiry::{count_long_ttls, with_ttl},
     state::{MirrorState, STATE_KEY, Target},
 };
 use crate::{
@@ -66,19 +66,24 @@ async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Res
 
 /// Starts the expiry of all held keys in a mirror that has lost its state. No client may write meanwhile. A mirror that
 /// has its state is promoted as usual.
-pub async fn release_keys(client: &Client) -> Result<(), Error> {
-    let mut target = Target::open(client).await?;
+///
+/// No read tells a postponed time to live from a true one. So times count as postponed only in a database that cannot
+/// hold keys, where every mirror postpones them. Returns the number of keys that keep a time which may be postponed.
+pub async fn release_keys(client: &Client) -> Result<u64, Error> {
+    let (mut target, mut doubtful) = (Target::open(client).await?, 0);
     if target.state.is_none() {
         check_may_read(client, "").await.map_err(Error::Target)?;
-        // The lost state may have been one with postponed times to live.
+        if target.database.can_hold {
+            doubtful = count_long_ttls(client).await?;
+        }
         let state = MirrorState {
-            has_true_ttls: false,
+            has_true_ttls: target.database.can_hold,
             promoted_through: Some(String::new()),
             ..MirrorState::default()
         };
         target.commit(Vec::new(), state).await?;
     }
-    promote(client, false).await.map(drop)
+    promote(client, false).await.map(|_| doubtful)
 }
 
 /// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,

@@ -15,7 +15,12 @@ use super::following::{Following, Lag, future_warning, lag_seconds, with_lag};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{interrupt::Interrupt, output::Output, print::as_json, progress::format_key_count},
+    io::{
+        interrupt::Interrupt,
+        output::Output,
+        print::as_json,
+        progress::{self, format_key_count},
+    },
     options::{
         credentials::CredentialFlags,
         global::{Global, parse_endpoints},
@@ -225,12 +230,7 @@ pub(crate) async fn run(
         Some(MirrorCommand::Promote {
             without_state: true,
             ..
-        }) => {
-            Interrupt::exit_at_a_signal()?;
-            trandb_archive::release_keys(&context.client)
-                .await
-                .map_err(own_failure)
-        }
+        }) => promote_without_state(context).await,
         Some(MirrorCommand::Promote { yes, source, .. }) => {
             promote(context, global, source, *yes).await
         }
@@ -330,6 +330,21 @@ async fn promote(
         time,
         comparison.as_ref(),
     )
+}
+
+async fn promote_without_state(context: &Context) -> Result<(), Failure> {
+    Interrupt::exit_at_a_signal()?;
+    let released = trandb_archive::release_keys(&context.client).await;
+    let doubtful = released.map_err(own_failure)?;
+    if doubtful > 0 && !context.json {
+        let warning = format!(
+            "warning: the time to live of {} is above 45 years, and stays so. If an earlier release has written \
+             the mirror, it is 50 years too long\n",
+            format_key_count(doubtful)
+        );
+        progress::say(warning.as_bytes());
+    }
+    Ok(())
 }
 
 fn print(

@@ -121,13 +121,22 @@ fn mirror_without_a_moment_is_accepted_only_on_demand() {
 }
 
 #[test]
-fn promotion_without_a_state_shortens_only_postponed_times() {
+fn promotion_shortens_times_only_if_a_state_says_that_they_are_postponed() {
     let (target, year) = (Shell::with(["stays"]), 365 * 24);
     target.ok(&format!("put long 1 --ttl {}h", 44 * year));
     target.ok(&format!("put postponed 1 --ttl {}h", 50 * year + 2));
     assert_eq!(target.code("mirror promote --yes"), Some(4));
-    target.ok("mirror promote --without-state");
-    let hours = ["long", "postponed", "stays"].map(|key| target.hours_left(key));
-    assert_eq!(hours, [Some(44 * year), Some(2), None]);
+    let hours = || ["long", "postponed", "stays"].map(|key| target.hours_left(key));
+    let ran = target.feed("mirror promote --without-state", "");
+    assert!(
+        ran.code == Some(0) && ran.stderr.contains("of 1 key "),
+        "{ran:?}"
+    );
+    assert_eq!(hours(), [Some(44 * year), Some(50 * year + 2), None]);
+
+    // The manual gives this state for a mirror of an earlier release.
+    target.ok(r#"put trandb/mirror {"prefix":"","time":0}"#);
+    target.ok("mirror promote --yes");
+    assert_eq!(hours(), [Some(44 * year), Some(2), None]);
     assert_eq!(target.ok("count"), "3");
 }

@@ -267,16 +267,33 @@ async fn postponed_keys_matter_only_within_their_prefix() {
             .await
             .is_none()
     );
+}
 
-    source
-        .client()
-        .put("other/lock", "v")
-        .ttl(FIFTY_YEARS + seconds(600))
-        .await
-        .expect("written");
-    source.client().delete(STATE_KEY).await.expect("deleted");
-    release_keys(&source.client()).await.expect("released");
-    assert_eq!(ttl(&source.client(), "other/lock").await, 600);
+#[tokio::test(start_paused = true)]
+async fn promotion_without_a_state_keeps_the_true_time_of_each_key() {
+    let times = [600, 46 * 365 * 86_400, 50 * 365 * 86_400, (1 << 31) - 1];
+    for can_hold in [true, false] {
+        let clock = TrueClock::start();
+        let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+        target.set_can_hold(can_hold);
+        let (in_source, in_target) = (source.client(), target.client());
+        for time in times {
+            let put = in_source.put(time.to_string(), "v").ttl(seconds(time));
+            put.await.expect("written");
+        }
+        let mut running = mirror(&source, &target);
+        sleep(seconds(2)).await;
+        running.shutdown().await;
+        in_target.delete(STATE_KEY).await.expect("deleted");
+        // The source has never been a mirror.
+        for client in [&in_target, &in_source] {
+            release_keys(client).await.expect("released");
+            for time in times {
+                let left = u64::from(ttl(client, &time.to_string()).await);
+                assert!(left.abs_diff(time) <= 4, "{can_hold}: {left} for {time}");
+            }
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

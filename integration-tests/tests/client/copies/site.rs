@@ -74,6 +74,8 @@ struct State {
     runs: Vec<String>,
     /// Whether the server tells its steady time, which it does not before its upgrade.
     is_upgraded: bool,
+    /// Whether the server tells a protocol version with held keys.
+    can_hold: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
     /// A path, and the time that its requests take to reach the server.
@@ -136,6 +138,7 @@ impl Site {
             recoveries: 0,
             runs: vec![new_id().to_string()],
             is_upgraded: true,
+            can_hold: true,
             clock_error: 0,
             delay: ("", Duration::ZERO),
         };
@@ -170,6 +173,10 @@ impl Site {
         self.state().is_upgraded = is_upgraded;
     }
 
+    pub(super) fn set_can_hold(&self, can_hold: bool) {
+        self.state().can_hold = can_hold;
+    }
+
     /// Replaces the server by one that `fill` has given its keys.
     pub(super) async fn restart(&self, loss: Loss, fill: impl AsyncFnOnce(&Client)) {
         let (server, maintenance) = start_server(self.clock);
@@ -191,6 +198,7 @@ impl Site {
             ]
             .concat(),
             is_upgraded: state.is_upgraded,
+            can_hold: state.can_hold,
             clock_error: state.clock_error,
             delay: state.delay,
         };
@@ -216,6 +224,9 @@ impl Site {
         );
         overview["database"] = json!(format!("{:016x}", state.id));
         overview["runs"] = json!(state.runs);
+        if !state.can_hold {
+            overview["protocol_version"] = json!(11);
+        }
         overview["groups"] = json!([GroupStatus {
             shard: Some(0),
             epoch: 1 + state.recoveries,
