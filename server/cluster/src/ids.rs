@@ -66,7 +66,7 @@ impl fmt::Display for GroupId {
 }
 
 /// The epoch of a group. It grows with every recovery from a lost majority. Messages of older
-/// epochs are refused forever.
+/// epochs are refused forever. The [cluster](crate::cluster_map::ClusterMap::cluster_epoch) has an epoch too.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -75,6 +75,21 @@ pub struct Epoch(pub u64);
 impl Epoch {
     /// The epoch of a group that was never recovered.
     pub const FIRST: Self = Self(1);
+
+    /// The epochs that new groups skip for each recovery of the members group. The lost majority may have used some of
+    /// them for a group with the same id.
+    const RECOVERY_GAP: u64 = 1_000;
+
+    /// Returns the first epoch of a group that is placed in this epoch of the members group: 1, 1001, 2001 and so on.
+    #[must_use]
+    pub fn founding_in(members_epoch: Self) -> Self {
+        Self(Self::FIRST.0 + (members_epoch.0 - Self::FIRST.0) * Self::RECOVERY_GAP)
+    }
+
+    /// Whether a group begins this epoch with its founders, and not with a survivor.
+    pub fn is_founding(self) -> bool {
+        self.0 % Self::RECOVERY_GAP == Self::FIRST.0
+    }
 
     /// Returns the next epoch.
     #[must_use]

@@ -79,6 +79,9 @@ pub enum MapCommand {
     RecordPartitionedShards(NonZeroU16, BTreeSet<NodeId>, Partitioning),
     /// Sets the zone whose members should lead. An empty one ends the preference.
     SetLeaderZone(String),
+    /// Like [`RecordPartitionedShards`](Self::RecordPartitionedShards), for splits that were seen in this epoch of the
+    /// cluster. The command changes nothing in another epoch.
+    RecordShardsIn(Epoch, NonZeroU16, BTreeSet<NodeId>, Partitioning),
 }
 
 /// A request for a node id.
@@ -105,7 +108,8 @@ pub enum MapReply {
     Full,
     /// No change: the cluster would be empty.
     LastMember,
-    /// No change: the command names an invalid address or number of shards, an unknown shard or an unknown node.
+    /// No change: the command names an invalid address or number of shards, an unknown shard, an unknown node or
+    /// another epoch of the cluster.
     Invalid,
     /// The member is removed.
     Removed,

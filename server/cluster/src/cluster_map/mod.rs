@@ -23,7 +23,8 @@
 //! `StaleEpoch`. The members group itself has no quorum to commit such a command:
 //! [`ClusterMap::begin_epoch`] restarts it instead.
 //!
-//! `Reshard` and `RecordShards` lead the splits of shards (`resharding`).
+//! `Reshard` and `RecordShards` lead the splits of shards (`resharding`). A split is recorded only in the
+//! epoch of the cluster in which it was seen (`epochs`).
 //!
 //! Each change places the groups anew (`placement`): every group gets all its voters, in as many
 //! zones as possible, with balanced load and few moves.
@@ -66,6 +67,7 @@ mod bootstrap_plan;
 mod cluster_config;
 mod command;
 mod encoding;
+mod epochs;
 mod partitions;
 mod placement;
 mod resharding;
@@ -139,7 +141,7 @@ pub struct Placement {
     pub voters: BTreeSet<NodeId>,
     /// The preferred leader, one of the voters.
     pub leader: NodeId,
-    /// The replica that the epoch was recovered from; [`NodeId::NONE`] in the first epoch.
+    /// The replica that the epoch was recovered from; [`NodeId::NONE`] in the epoch of the founders.
     pub survivor: NodeId,
 }
 
@@ -519,6 +521,7 @@ impl ClusterMap {
     pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
         (self.members_group.epoch, self.members_group.survivor) = (epoch, survivor);
         self.last_node_id = NodeId(self.last_node_id.0 + RECOVERY_NODE_ID_GAP);
+        self.refound_next_child();
         self.version += 1;
     }
 
@@ -612,7 +615,11 @@ impl StateMachine for ClusterMap {
             MapCommand::ReshardPartitioned(target, absent, patterns) => {
                 self.reshard_partitioned(*target, absent, patterns)
             }
-            MapCommand::RecordPartitionedShards(count, absent, patterns) => {
+            MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
+                MapReply::Invalid
+            }
+            MapCommand::RecordPartitionedShards(count, absent, patterns)
+            | MapCommand::RecordShardsIn(_, count, absent, patterns) => {
                 self.record_layout(*count, absent, patterns)
             }
             MapCommand::Recover {
@@ -633,7 +640,8 @@ impl StateMachine for ClusterMap {
                 COMMAND_BYTES + size_of::<NodeId>() * members.len()
             }
             MapCommand::ReshardPartitioned(_, members, patterns)
-            | MapCommand::RecordPartitionedShards(_, members, patterns) => {
+            | MapCommand::RecordPartitionedShards(_, members, patterns)
+            | MapCommand::RecordShardsIn(_, _, members, patterns) => {
                 COMMAND_BYTES + size_of::<NodeId>() * members.len() + patterns.to_string().len()
             }
             MapCommand::Register(Registration { info, .. }) | MapCommand::Return { info, .. } => {

@@ -194,7 +194,7 @@ impl ClusterMap {
         let groups = usize::from(count.get()) + usize::from(count < target);
         if self.shards.len() < groups {
             let unplaced = Placement {
-                epoch: Epoch::FIRST,
+                epoch: self.founding_epoch(),
                 voters: BTreeSet::new(),
                 leader: NodeId::NONE,
                 survivor: NodeId::NONE,

@@ -29,7 +29,7 @@ use super::{
         factory::ReplicaFactory,
         groups::Groups,
         known_layout::KnownLayout,
-        retirement::ReplicaRetirement,
+        retirement::{ReplicaRetirement, retire_before_start},
         slot::ReplicaSlot,
         snapshot_scheduler::SnapshotScheduler,
         watchdog::ReplicaWatchdog,
@@ -261,8 +261,11 @@ impl MemberBuilder {
         &self,
         factory: &ReplicaFactory,
         node: NodeId,
-        stored: StoredGroups,
+        mut stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
+        if let Some(newest) = &self.newest_map {
+            retire_before_start(&mut stored, newest, factory).await;
+        }
         let plan = &factory.plan;
         let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);
         let voters: BTreeMap<NodeId, String> = plan
@@ -297,7 +300,7 @@ impl MemberBuilder {
             };
             let is_first_epoch = replica.epoch() == Epoch::FIRST;
             // A child has its own founders.
-            if replica.id() == first && (is_founding || !is_first_epoch) {
+            if replica.id() == first && (is_founding || !replica.epoch().is_founding()) {
                 initialize_once(&replica, if is_first_epoch { &voters } else { &survivor }).await?;
             }
             shards.push(ReplicaSlot::with(replica));

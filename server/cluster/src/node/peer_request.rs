@@ -2,6 +2,10 @@
 //!
 //! The node that receives a request answers it itself, or names the node that can. It never
 //! forwards the request, so a request takes one hop.
+//!
+//! The envelope of a [`ForwardedRequest`] has the sender's epoch of the cluster, and a node in another epoch refuses the
+//! request. Before [version 13](trandb_database::protocol::CLUSTER_EPOCHS), and for all other requests, the envelope
+//! has the first epoch.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -22,9 +26,6 @@ use crate::{
     peer::Peers,
     transport::{Address, Request, Transport as _},
 };
-
-/// The epoch in the envelope of requests that belong to no group.
-pub(crate) const NODE_EPOCH: Epoch = Epoch::FIRST;
 
 /// A request of another member.
 #[derive(Debug, Serialize, Deserialize)]
@@ -121,9 +122,13 @@ pub(crate) struct LeadershipClaim {
 
 impl PeerRequest {
     pub(crate) fn to_request(&self) -> Request {
+        self.to_request_in(Epoch::FIRST)
+    }
+
+    pub(crate) fn to_request_in(&self, epoch: Epoch) -> Request {
         Request {
             group: GroupId::NODE,
-            epoch: NODE_EPOCH,
+            epoch,
             body: encode(self),
         }
     }

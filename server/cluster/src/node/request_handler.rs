@@ -1,13 +1,15 @@
 //! Answers the requests of other nodes.
 
 use std::{
+    future::ready,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::TryFutureExt as _;
+use futures_util::{TryFutureExt as _, future::Either};
 use tokio::time::Instant;
+use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_trace::Recorder;
 
 use super::{
@@ -16,7 +18,7 @@ use super::{
         bootstrap_client::BootstrapClient, bootstrap_handler::BootstrapHandler,
         relocation::accept_address,
     },
-    peer_request::{ForwardedRequest, NODE_EPOCH, PeerRequest, TracedResult},
+    peer_request::{ForwardedRequest, PeerRequest, TracedResult},
     recovery::{begin_members_epoch, replica_summaries},
     replicas::{
         consistency::fingerprints, creation::find_or_create_replica, retirement::check_membership,
@@ -26,14 +28,14 @@ use super::{
     requests::{
         local_replicas::LocalReplicas,
         read_index::{Confirmation, confirm_claims},
-        shard_request::RouteResult,
+        shard_request::{RouteError, RouteResult},
     },
 };
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
     group::{Group as _, target_created},
-    ids::{GroupId, NodeId},
+    ids::{Epoch, GroupId, NodeId},
     transport::{Handler, Refusal, Request},
 };
 
@@ -87,13 +89,11 @@ async fn handle_peer_request(
     from: NodeId,
     request: Request,
 ) -> Result<Bytes, Refusal> {
-    if request.epoch != NODE_EPOCH {
-        return Err(Refusal::WrongEpoch { here: NODE_EPOCH });
-    }
-    let groups = &member.groups;
+    let (groups, epoch) = (&member.groups, request.epoch);
     let respond = async |request: &ForwardedRequest, confirmation| {
         let deadline = deadline_of(request);
-        let result = run_forwarded(&member.local_shards, request, confirmation, deadline).await;
+        let result =
+            run_forwarded(&member.local_shards, epoch, request, confirmation, deadline).await;
         replies
             .encode(result, &request.operation, deadline, |result| {
                 encode(&result)
@@ -107,7 +107,7 @@ async fn handle_peer_request(
         }
         PeerRequest::TracedShard(request) => {
             let deadline = deadline_of(&request);
-            let run = run_forwarded(&member.local_shards, &request, None, deadline);
+            let run = run_forwarded(&member.local_shards, epoch, &request, None, deadline);
             let (result, spans) = Box::pin(Recorder::run(run)).await;
             let node = groups.info.name.clone();
             let traced = |result| {
@@ -155,13 +155,20 @@ fn deadline_of(request: &ForwardedRequest) -> Instant {
     Instant::now() + Duration::from_millis(request.time_left)
 }
 
+/// Runs a request that was routed in the cluster's `epoch`. If either node has missed a recovery, the sender gets no
+/// leader and no layout, and tries again.
 fn run_forwarded(
     local_shards: &LocalReplicas,
+    epoch: Epoch,
     request: &ForwardedRequest,
     confirmation: Option<Confirmation>,
     deadline: Instant,
 ) -> impl Future<Output = RouteResult> {
-    local_shards
-        .run(request.shard, &request.operation, confirmation, deadline)
-        .map_ok(|response| response.with_layout(&local_shards.groups.layout))
+    let groups = &local_shards.groups;
+    let is_unnamed = || epoch == Epoch::FIRST && groups.map(ClusterMap::protocol) < CLUSTER_EPOCHS;
+    if epoch != groups.layout.epoch() && !is_unnamed() {
+        return Either::Left(ready(Err(RouteError::NotLeader(None))));
+    }
+    let run = local_shards.run(request.shard, &request.operation, confirmation, deadline);
+    Either::Right(run.map_ok(|response| response.with_layout(&groups.layout)))
 }

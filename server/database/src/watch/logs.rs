@@ -116,6 +116,10 @@ pub(super) async fn read_round(
     let prefixes = prefixes.filter(|_| speaks(shards, protocol::FILTERED_CHANGES));
     let (pages, links) = loop {
         let layout = shards.layout();
+        // A recovery has undone a split.
+        if merger.cursor().stamps.len() > layout.count().get().into() {
+            return Err(WatchError::CursorExpired);
+        }
         merger.follow(layout);
         let (pages, links) = read_pages(shards, layout, merger, prefixes).await?;
         // A record may name a child whose parent has answered before their split.

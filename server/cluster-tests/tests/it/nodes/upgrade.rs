@@ -452,8 +452,8 @@ async fn nodes_send_nothing_of_a_later_version() {
         let sent: BTreeSet<_> = requests
             .map(|(group, body)| first_version(group, &body))
             .collect();
-        // Version 6 has added no message.
-        let expected = (1..=version).filter(|version| *version != 6);
+        // Version 6 has added no message, and version 13 only one for splits.
+        let expected = (1..=version).filter(|version| ![6, 13].contains(version));
         assert_eq!(sent, expected.collect(), "{version}");
         let router = cluster.router(1);
         let has_steady_time = router.inspect_replica(SHARD, |shard, _| shard.is_paced());

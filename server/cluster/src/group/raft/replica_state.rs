@@ -61,6 +61,11 @@ impl<S: StateMachine> ReplicaState<S> {
         self.log.replay_entry(entry).expect("the log is empty");
     }
 
+    /// The epoch of the replica.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
     /// Reads the applied state.
     pub fn read_with<R>(&self, read: impl FnOnce(&S) -> R) -> R {
         self.machine.with(|applied| read(&applied.state))

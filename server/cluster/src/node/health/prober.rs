@@ -37,7 +37,7 @@ use crate::{
         },
         replicas::{groups::Groups, retirement},
     },
-    node_health::{HealthReport, NodeHealth},
+    node_health::{DiskCondition, HealthReport, NodeHealth},
     peer::{MemberId, Peers},
     transport::Address,
 };
@@ -177,7 +177,8 @@ impl Prober {
             probes.extend(self.probe(self.seeds_outside_map()).await);
         }
         let revision = self.groups.map(ClusterMap::revision);
-        let is_cut_off = !has_leader || self.groups.is_evicted();
+        let cannot_store = self.local_health.disk() != DiskCondition::Healthy;
+        let is_cut_off = !has_leader || cannot_store || self.groups.is_evicted();
         let has_news = |probe: &Probe| match &probe.report {
             // A leader of an earlier epoch may still be active.
             Some(report) => {

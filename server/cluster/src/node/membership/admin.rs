@@ -15,7 +15,7 @@ use tokio::{
 use trandb_common::Partitioning;
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{LEADER_ZONES, OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
+    protocol::{CLUSTER_EPOCHS, LEADER_ZONES, OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
 };
 use trandb_engine::ShardId;
 
@@ -183,9 +183,18 @@ impl Admin {
             .collect()
     }
 
-    /// Records the number of shards at the leader of the members group.
-    async fn record_shards(&self, count: NonZeroU16, partitioning: &Partitioning) -> AdminReply {
+    /// Records the number of shards that was seen in the cluster's `epoch`, at the leader of the members group.
+    async fn record_shards(
+        &self,
+        epoch: Epoch,
+        count: NonZeroU16,
+        partitioning: &Partitioning,
+    ) -> AdminReply {
         let change = match self.absent_members().await {
+            absent if self.groups.map(ClusterMap::protocol) >= CLUSTER_EPOCHS => {
+                let absent = absent.unwrap_or_default();
+                MapCommand::RecordShardsIn(epoch, count, absent, partitioning.clone())
+            }
             absent if !partitioning.is_empty() => MapCommand::RecordPartitionedShards(
                 count,
                 absent.unwrap_or_default(),
@@ -296,13 +305,17 @@ impl Admin {
                 self.set_shard_target(*count, &Partitioning::NONE).await
             }
             AdminCommand::RecordShards(count) => {
-                self.record_shards(*count, &Partitioning::NONE).await
+                self.record_shards(Epoch::FIRST, *count, &Partitioning::NONE)
+                    .await
             }
             AdminCommand::ReshardPartitioned(count, patterns) => {
                 self.set_shard_target(*count, patterns).await
             }
             AdminCommand::RecordPartitionedShards(count, patterns) => {
-                self.record_shards(*count, patterns).await
+                self.record_shards(Epoch::FIRST, *count, patterns).await
+            }
+            AdminCommand::RecordShardsIn(epoch, count, patterns) => {
+                self.record_shards(*epoch, *count, patterns).await
             }
             AdminCommand::RecoverShard {
                 shard,

@@ -38,6 +38,9 @@ pub(crate) enum AdminCommand {
     RecordPartitionedShards(NonZeroU16, Partitioning),
     /// Sets the zone whose members should lead. An empty one ends the preference.
     SetLeaderZone(String),
+    /// Like [`RecordPartitionedShards`](Self::RecordPartitionedShards), for splits that were seen in this epoch of the
+    /// cluster. The earlier commands stand for the first epoch.
+    RecordShardsIn(Epoch, NonZeroU16, Partitioning),
 }
 
 /// The response to an [`AdminCommand`].

@@ -9,9 +9,9 @@ use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse, Bootstrapper, IncarnationId, InitialMember},
     cluster_map::NodeInfo,
     codec::{decode, encode},
-    ids::{ClusterId, GroupId, NodeId},
+    ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::{PEER_REQUEST_TIMEOUT, REACHABILITY_TIMEOUT},
-    node::{disk::NodeDisk, peer_request::NODE_EPOCH},
+    node::disk::NodeDisk,
     node_health::NodeHealth,
     peer::Peers,
     transport::{Address, Request, Transport as _},
@@ -82,7 +82,7 @@ impl BootstrapClient {
         };
         let request = Request {
             group: GroupId::BOOTSTRAP,
-            epoch: NODE_EPOCH,
+            epoch: Epoch::FIRST,
             body: encode(request),
         };
         match self.peers.call(&to, request, deadline).await {

@@ -36,6 +36,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time in which the last messages of a dead node arrive.
 const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 
+/// Time for the recovered map to record the splits that only the shards remember.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// A group that was restarted from one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredGroup {
@@ -89,6 +92,7 @@ pub(in crate::node) async fn recover(
     }
     recovery.recover_members_group(&summaries).await?;
     recovery.wait_for_members_leader().await?;
+    recovery.wait_for_recorded_splits().await;
     while let Err(error) = recovery.recover_shards().await {
         // A node that waited for the members group to register answers as a member moments later.
         if !is_new_member(groups, &members, &error) || Instant::now() >= deadline {
@@ -173,6 +177,19 @@ impl ManualRecovery<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Waits until the map has placed the children that this node's replicas prove. Their groups need a recovery too.
+    async fn wait_for_recorded_splits(&self) {
+        let (groups, until) = (self.groups, Instant::now() + RECORD_TIMEOUT);
+        loop {
+            let recorded = groups.map(ClusterMap::shard_count);
+            groups.follow_map();
+            if recorded >= groups.layout.get().count() || Instant::now() >= until {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Recovers each shard that needs it. May run again after an error.

@@ -23,6 +23,15 @@
 //! A shard also loses its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then
 //! recovered in every mode, once all nodes answer: no missing replica can hold more.
 //!
+//! # The cluster's epoch
+//!
+//! Each recovery of any group begins a new [epoch of the cluster](crate::cluster_map::ClusterMap::cluster_epoch), which
+//! a node learns with the map. A replica counts only in the epoch that the map has for its group, and a group that the
+//! recovered map lacks can only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
+//! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count. Forwarded
+//! requests and records of splits name the cluster's epoch, and are refused in any other one. An outdated replica is
+//! deleted once the cluster goes on without it.
+//!
 //! # Data loss
 //!
 //! Writes that a majority had acknowledged and the survivor had not received are lost. The versions
@@ -39,7 +48,8 @@
 //! - A shard starts empty only if an operator has accepted that for this shard.
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!
-//! Tests: `quorum_loss`; `integration-tests/simulation/tests`; `integration-tests/tests/cluster` with processes.
+//! Tests: `quorum_loss`; `node/tests/lost_splits.rs`; `integration-tests/simulation/tests`;
+//! `integration-tests/tests/cluster` with processes.
 
 mod automatic;
 mod epochs;

@@ -63,6 +63,12 @@ impl CatchUp {
     }
 }
 
+/// Whether this node's map has all changes that were made before the call.
+pub(crate) async fn has_current_map(groups: &Groups, peers: &Peers) -> bool {
+    let (slot, targets) = (&groups.members_group, leaders_log_ends(groups, peers).await);
+    slot.current_replica().is_some() && check_slot(GroupId::MEMBERS, slot, &targets).await
+}
+
 /// Returns whether the slot is empty or its replica has caught up. Ends the abstention of a replica that has caught up.
 async fn check_slot<S: StateMachine>(
     group: GroupId,

@@ -110,7 +110,11 @@ impl ReplicaCreator {
             delete_replica(&earlier).await;
         }
         let replica = match &founders {
-            Some(founders) => self.factory.start_founder(shard, node, founders).await,
+            Some(founders) => {
+                self.factory
+                    .start_founder(shard, epoch, node, founders)
+                    .await
+            }
             None => self.factory.start_shard(shard, epoch, id).await,
         };
         let replica = replica.map_err(|error| {
@@ -137,7 +141,7 @@ impl ReplicaCreator {
         epoch: Epoch,
         id: ReplicaId,
     ) -> Result<Option<BTreeMap<NodeId, String>>, Refusal> {
-        if (epoch, id) != (Epoch::FIRST, ReplicaId::first(id.node)) {
+        if !epoch.is_founding() || id != ReplicaId::first(id.node) {
             return Ok(None);
         }
         self.groups.map(|map| match map.next_child() {

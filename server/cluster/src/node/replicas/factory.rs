@@ -85,16 +85,12 @@ impl ReplicaFactory {
     pub(crate) async fn start_founder(
         &self,
         child: ShardId,
+        epoch: Epoch,
         node: NodeId,
         founders: &BTreeMap<NodeId, String>,
     ) -> Result<RaftGroup<Replica>, ChangeError> {
         let group = GroupId::of_shard(child);
-        let replica = self.create(
-            group,
-            Epoch::FIRST,
-            ReplicaId::first(node),
-            &self.plan.config,
-        );
+        let replica = self.create(group, epoch, ReplicaId::first(node), &self.plan.config);
         replica.write_first_membership(founders, self.store(group).map(Arc::as_ref));
         self.resume_shard(child, replica).await
     }
@@ -105,8 +101,9 @@ impl ReplicaFactory {
         shard: ShardId,
         replica: ReplicaState<Replica>,
     ) -> Result<RaftGroup<Replica>, ChangeError> {
+        let epoch = replica.epoch();
         replica.update_local_state(|state| {
-            state.attach(Arc::clone(&self.layout), Arc::clone(&self.memory));
+            state.attach(epoch, Arc::clone(&self.layout), Arc::clone(&self.memory));
         });
         let store = self.store(GroupId::of_shard(shard)).cloned();
         let (peers, permits) = (Arc::clone(&self.peers), self.snapshot_permits.clone());

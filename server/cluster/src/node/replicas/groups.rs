@@ -142,8 +142,10 @@ impl Groups {
         self.follow_map();
     }
 
-    /// Takes all groups with their epochs, the addresses and this node's eviction from the newest map. Requests
-    /// check them without a look at the map.
+    /// Takes all groups with their epochs, the layout, the addresses and this node's eviction from the newest map.
+    /// Requests check them without a look at the map.
+    ///
+    /// A recovery takes effect at this node here: the replicas and the splits of earlier epochs cease to count.
     pub(crate) fn follow_map(&self) {
         self.map(|map| {
             let listed = map.addresses().map(|Address { node, addr }| {
@@ -160,8 +162,10 @@ impl Groups {
             }
             self.slot_count
                 .fetch_max(map.placed_shards().len(), Ordering::Release);
-            self.layout
-                .learn(map.shard_count().get(), map.partitioning());
+            for (shard, slot) in self.shards().skip(map.placed_shards().len()) {
+                slot.set_map_epoch(map.shard_epoch(shard));
+            }
+            self.layout.follow(map);
         });
         let eviction = self.eviction();
         let was_evicted = self.evicted.swap(eviction.is_some(), Ordering::Relaxed);

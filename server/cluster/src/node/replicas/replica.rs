@@ -37,6 +37,8 @@ struct ReplicaContext {
     memory: Arc<LocalMemory>,
     /// The shards of the cluster, which share the free memory for their logs.
     layout: Arc<KnownLayout>,
+    /// The epoch of the replica.
+    epoch: Epoch,
     /// Versions that the applied commands have taken. A snapshot adds none.
     writes: u64,
 }
@@ -89,12 +91,18 @@ impl StateLifecycle<Replica> for ClusterConfig {
         if let Some(context) = &replica.context {
             context.lock_released.notify_waiters();
         }
+        replica.enter_epoch(epoch);
     }
 }
 
 impl Replica {
     /// Makes the replica a part of its node, whose memory it counts against from now on.
-    pub(crate) fn attach(&mut self, layout: Arc<KnownLayout>, memory: Arc<LocalMemory>) {
+    pub(crate) fn attach(
+        &mut self,
+        epoch: Epoch,
+        layout: Arc<KnownLayout>,
+        memory: Arc<LocalMemory>,
+    ) {
         memory
             .budget
             .record(MemoryUse::default(), self.shard.memory_use());
@@ -103,17 +111,28 @@ impl Replica {
             changes_logged: Arc::default(),
             memory,
             layout,
+            epoch,
             writes: 0,
         });
+        self.announce_share();
+    }
+
+    /// Carries the splits of a survivor into its new epoch.
+    fn enter_epoch(&mut self, epoch: Epoch) {
+        if let Some(context) = &mut self.context {
+            context.epoch = epoch;
+        }
         self.announce_share();
     }
 
     /// Tells the node of the shard's splits, before any request can see their effect.
     fn announce_share(&self) {
         if let (Some(share), Some(context)) = (self.shard.share(), &self.context) {
-            context
-                .layout
-                .learn(share.proven_count(), self.shard.partitioning());
+            context.layout.learn_from_replica(
+                (share.shard, context.epoch),
+                share.proven_count(),
+                self.shard.partitioning(),
+            );
         }
     }
 
@@ -160,6 +179,9 @@ impl Replica {
                 .budget
                 .record(self.shard.memory_use(), MemoryUse::default());
             context.lock_released.notify_waiters();
+            if let Some(share) = self.shard.share() {
+                context.layout.forget_replica(share.shard);
+            }
         }
     }
 
@@ -344,6 +366,7 @@ mod tests {
         };
         let mut replica = config.empty(Epoch::FIRST);
         replica.attach(
+            Epoch::FIRST,
             Arc::new(KnownLayout::new(config.layout())),
             Arc::clone(memory),
         );

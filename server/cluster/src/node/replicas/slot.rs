@@ -4,8 +4,9 @@
 //! message to that id creates the replica. Messages to earlier ids are refused for good, so that no
 //! replica ever answers for a deleted one.
 //!
-//! A replica is *outdated* once the cluster map has a later epoch of its group. It then serves nothing and
-//! answers no other replica. It keeps its data, which a further recovery may need.
+//! A replica is *outdated* once the cluster map has a later [epoch](crate::cluster_map::ClusterMap::shard_epoch) of its
+//! group. It then serves nothing, answers no other replica, and proves no split. It keeps its data, which a further
+//! recovery may need.
 
 use std::sync::{
     PoisonError, RwLock, RwLockReadGuard,
@@ -102,10 +103,17 @@ impl<S: StateMachine> ReplicaSlot<S> {
         content.replica = replica;
     }
 
-    /// Whether the slot has never held a replica.
-    pub(crate) fn is_unused(&self) -> bool {
+    /// Whether the slot has held no replica in `epoch`, and knows of no later epoch.
+    pub(crate) fn is_unused_in(&self, epoch: Epoch) -> bool {
         let content = self.content();
-        content.latest_created.is_none() && content.epoch.max(self.map_epoch()) == Epoch::FIRST
+        (content.epoch, content.latest_created) <= (epoch, None) && self.map_epoch() <= epoch
+    }
+
+    /// Whether the slot holds or remembers a replica or an epoch that is outdated.
+    pub(crate) fn has_outdated_state(&self) -> bool {
+        let content = self.content();
+        let is_used = (content.epoch, content.latest_created) > (Epoch::FIRST, None);
+        is_used && content.epoch < self.map_epoch()
     }
 
     /// The replica, even if it is outdated.
@@ -221,6 +229,17 @@ impl<S: StateMachine> Fence<'_, S> {
     /// Puts `replica` into the slot, and moves the slot to `epoch`.
     pub(crate) fn replace(&self, epoch: Epoch, replica: Option<RaftGroup<S>>) {
         self.slot.set(epoch, replica);
+    }
+
+    /// Makes the slot unused again. Its group must have ended for good.
+    pub(crate) fn reset(&self) {
+        let content = self.slot.content.write();
+        *content.unwrap_or_else(PoisonError::into_inner) = Content {
+            epoch: Epoch::FIRST,
+            latest_created: None,
+            replica: None,
+        };
+        self.slot.latest_peer_epoch.store(0, Ordering::SeqCst);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{TryFutureExt as _, future::Either};
+use futures_util::{FutureExt as _, future::Either};
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::protocol::{self, ProtocolVersion};
@@ -18,6 +18,7 @@ use super::{
 use crate::{
     cluster_map::ClusterMap,
     codec::decode,
+    ids::Epoch,
     limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
     node::{
         lifecycle::Lifecycle,
@@ -60,8 +61,12 @@ impl LeaderClient {
         {
             return Err(RequestError::Unavailable);
         }
-        let mut attempts = 0_usize;
+        let (mut attempts, routed_by) = (0_usize, self.groups.layout.get());
         loop {
+            // A recovery has undone a split that the caller has routed by.
+            if attempts > 0 && self.groups.layout.get().count() < routed_by.count() {
+                return Err(RequestError::Unavailable);
+            }
             let mut result = self
                 .local_shards
                 .run(shard, operation, None, deadline)
@@ -157,7 +162,8 @@ impl LeaderClient {
         operation: &ShardRequest,
         deadline: Instant,
     ) -> impl Future<Output = RouteResult> {
-        let forward = self.forward(to, shard, operation, deadline);
+        let epoch = self.groups.layout.epoch();
+        let forward = self.forward(to, epoch, shard, operation, deadline);
         let bytes = operation.command_bytes();
         let result = if bytes < FORWARD_WINDOW_FROM_BYTES {
             Either::Left(forward)
@@ -166,7 +172,10 @@ impl LeaderClient {
             Either::Right(Box::pin(in_window))
         };
         result
-            .map_ok(|response| response.without_layout(&self.groups.layout))
+            .map(move |result: RouteResult| {
+                let response = result?.without_layout(&self.groups.layout, epoch);
+                response.ok_or_else(|| no_response(operation))
+            })
             .in_span(Stage::Peer)
     }
 
@@ -182,10 +191,20 @@ impl LeaderClient {
         confirmed_claim(&self.groups, request.shard, to.node)
     }
 
-    /// Sends the request to another node.
+    /// The cluster's `epoch`, if the other nodes understand it. Otherwise the first epoch.
+    fn epoch_to_send(&self, epoch: Epoch) -> Epoch {
+        if epoch == Epoch::FIRST || self.protocol() >= protocol::CLUSTER_EPOCHS {
+            epoch
+        } else {
+            Epoch::FIRST
+        }
+    }
+
+    /// Sends the request to another node, which must be in the same `epoch` of the cluster.
     async fn forward(
         &self,
         to: &Address,
+        epoch: Epoch,
         shard: ShardId,
         operation: &ShardRequest,
         deadline: Instant,
@@ -210,7 +229,7 @@ impl LeaderClient {
         } else {
             PeerRequest::Shard(request)
         };
-        let request = request.to_request();
+        let request = request.to_request_in(self.epoch_to_send(epoch));
         if request.body.len() > PEER_BODY_BYTES_MAX {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));

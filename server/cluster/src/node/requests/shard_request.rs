@@ -18,6 +18,7 @@ use trandb_engine::{
 
 use crate::{
     group::{ProposeError, ReadError, StateMachine as _},
+    ids::Epoch,
     limits::BATCH_BYTES,
     node::replicas::known_layout::KnownLayout,
     transport::Address,
@@ -380,18 +381,17 @@ impl ShardResponse {
         self
     }
 
-    /// Learns of the splits that the response of another node tells, and returns it without them.
-    pub(crate) fn without_layout(self, known: &KnownLayout) -> Self {
+    /// Learns of the splits that the response of another node tells, and returns it without them. The request was sent
+    /// in the cluster's `epoch`. Returns `None` if a recovery since then may have undone the splits.
+    pub(crate) fn without_layout(self, known: &KnownLayout, epoch: Epoch) -> Option<Self> {
         match self {
-            Self::AfterSplits(count, response) => {
-                known.learn(count, known.founding().partitioning());
-                *response
-            }
-            Self::AfterPartitionedSplits(count, partitioning, response) => {
-                known.learn(count, &partitioning);
-                *response
-            }
-            response => response,
+            Self::AfterSplits(count, response) => known
+                .learn_from_peer(epoch, count, known.founding().partitioning())
+                .then_some(*response),
+            Self::AfterPartitionedSplits(count, partitioning, response) => known
+                .learn_from_peer(epoch, count, &partitioning)
+                .then_some(*response),
+            response => Some(response),
         }
     }
 
@@ -552,11 +552,11 @@ mod tests {
     #[test]
     fn response_tells_a_split_together_with_its_patterns() {
         let [sender, receiver] = [(); 2].map(|()| KnownLayout::new(NonZeroU16::MIN.into()));
-        sender.learn(2, &"t/*/".parse().expect("legal"));
+        sender.learn_from_peer(Epoch::FIRST, 2, &"t/*/".parse().expect("legal"));
         let sent = encode(&ShardResponse::TurnedAway.with_layout(&sender));
         decode::<ShardResponse>(&sent)
             .expect("a response")
-            .without_layout(&receiver);
+            .without_layout(&receiver, Epoch::FIRST);
         assert_eq!(receiver.get(), sender.get());
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Every founder writes the same first membership, so the group works as soon as a majority of them does. A founder that
 //! comes late gets its replica, with that membership, at the first message of another one.
+//!
+//! After a recovery of the members group the child begins in a later epoch, and replaces the outdated replicas of an
+//! earlier child. The parent must first confirm that it has not given its keys to that earlier child.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +14,42 @@ use super::{POLL_INTERVAL, Resharder};
 use crate::{
     group::{Group as _, ReplicaId},
     ids::{Epoch, NodeId},
+    node::replicas::replica::delete_replica,
 };
 
 impl Resharder {
     pub(super) async fn found_children(&self) {
         while self.next_round(POLL_INTERVAL).await {
+            self.delete_lost_children().await;
             let next = self.groups.map(|map| {
-                map.next_child()
-                    .map(|(child, founders)| (child, founders.clone()))
+                let (child, founders) = map.next_child()?;
+                let epoch = map.shard_epoch(child);
+                (epoch.is_founding() && founders.contains_key(&self.groups.node))
+                    .then(|| (child, epoch, founders.clone()))
             });
-            if let Some((child, founders)) =
-                next.filter(|(_, founders)| founders.contains_key(&self.groups.node))
-            {
-                self.found(child, founders).await;
+            if let Some((child, epoch, founders)) = next {
+                self.found(child, epoch, founders).await;
             }
         }
     }
 
-    async fn found(&self, child: ShardId, founders: BTreeMap<NodeId, String>) {
+    async fn found(&self, child: ShardId, epoch: Epoch, founders: BTreeMap<NodeId, String>) {
         let (Some(slot), id) = (self.groups.slot(child), ReplicaId::first(self.groups.node)) else {
             return;
         };
-        if slot.is_unused() {
+        if slot.is_unused_in(epoch) && (epoch == Epoch::FIRST || self.is_undecided(child).await) {
             let fence = slot.fence().await;
-            if slot.is_unused() && !self.admin.local_shards.lifecycle.is_stopping() {
-                match self.factory.start_shard(child, Epoch::FIRST, id).await {
+            if slot.is_unused_in(epoch) && !self.admin.local_shards.lifecycle.is_stopping() {
+                if let Some(outdated) = slot.replica() {
+                    fence.replace(epoch, None);
+                    delete_replica(&outdated).await;
+                }
+                match self.factory.start_shard(child, epoch, id).await {
                     Ok(replica) => {
                         // Initialize the replica before any message can reach it. After a vote it could not write the
                         // membership.
                         let _ = replica.initialize(founders).await;
-                        return fence.replace(Epoch::FIRST, Some(replica));
+                        return fence.replace(epoch, Some(replica));
                     }
                     // Unexpected: the members group has started with the same settings.
                     Err(error) => tracing::error!(shard = %child, %error, "cannot start a replica"),
@@ -49,7 +58,7 @@ impl Resharder {
         }
         // A crash may have left an empty log on the disk.
         if let Some(replica) = slot.current_replica()
-            && (replica.id(), replica.epoch(), replica.last_position()) == (id, Epoch::FIRST, None)
+            && (replica.id(), replica.epoch(), replica.last_position()) == (id, epoch, None)
         {
             let _ = replica.initialize(founders).await;
         }

@@ -2,7 +2,7 @@
 //!
 //! Three loops run on every node, and each acts only on the replicas that it finds here:
 //!
-//! - `founding` starts the empty group of the next child.
+//! - `founding` starts the empty group of the next child. It also deletes the `lost_children` of a recovery.
 //! - `split_run` copies the moving keys of the next parent once the `preconditions` hold, and decides the split. It
 //!   reports what it waits for.
 //! - `upkeep` tells the map and the shards of decided splits, and deletes the leftovers of parents.
@@ -12,6 +12,7 @@
 //! Tests: `nodes/resharding.rs` of `cluster-tests`; the simulated clusters of `integration-tests`, with a crash after each step.
 
 mod founding;
+mod lost_children;
 mod preconditions;
 mod split_run;
 mod upkeep;
@@ -20,7 +21,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use trandb_database::task;
-use trandb_engine::{Command, Reply, SplitCommand};
+use trandb_engine::{Command, LogTime, Query, Reply, ShardId, SplitCommand};
 
 use super::{
     health::standstill::Standstill,
@@ -76,6 +77,17 @@ impl Resharder {
     /// Waits for the next round. Returns `false` if the node stops.
     async fn next_round(&self, interval: Duration) -> bool {
         self.admin.local_shards.lifecycle.next_round(interval).await
+    }
+
+    /// Learns of all splits that `shard` has decided. Returns `false` if its leader does not answer.
+    async fn learn_splits(&self, shard: ShardId) -> bool {
+        // Any response tells the splits. Every version of the protocol has this query.
+        let query = Query::Unresolved {
+            since: LogTime(0),
+            limit: 1,
+        };
+        let deadline = Instant::now() + COMMAND_TIMEOUT;
+        self.router.query(shard, &query, deadline).await.is_ok()
     }
 
     /// Runs a step at a replica that leads. Returns `None` without a reply.

@@ -1,12 +1,14 @@
 //! Finishes decided splits: records them in the map, confirms them to their shards, and deletes the leftovers.
 
 use tokio::time::Instant;
+use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::{Layout, Reply, ShardId, SplitCommand};
 
 use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup},
+    ids::Epoch,
     node::{membership::admin_command::AdminCommand, replicas::replica::Replica},
 };
 
@@ -14,27 +16,30 @@ impl Resharder {
     pub(super) async fn keep_up(&self) {
         let mut has_more = false;
         while has_more || self.next_round(POLL_INTERVAL).await {
-            let layout = self.groups.layout.get();
+            let (epoch, layout) = self.groups.layout.with_epoch();
             let Some(previous) = layout.previous() else {
                 continue;
             };
-            self.record(layout, previous.next_split().parent.shard)
+            self.record(epoch, layout, previous.next_split().parent.shard)
                 .await;
             has_more = false;
             for shard in layout.shards() {
                 if let Some(group) = self.groups.replica(shard).filter(RaftGroup::is_leader) {
-                    has_more |= self.keep_up_shard(layout, shard, &group).await;
+                    has_more |= self.keep_up_shard(epoch, layout, shard, &group).await;
                 }
             }
         }
     }
 
     /// Tells the map of `layout`, if this node leads the members group or the last `parent`.
-    async fn record(&self, layout: Layout, parent: ShardId) {
+    async fn record(&self, epoch: Epoch, layout: Layout, parent: ShardId) {
         let is_responsible =
             || self.router.is_leader_of(parent) || self.groups.members_group().is_leader();
         if self.groups.map(ClusterMap::shard_count) < layout.count() && is_responsible() {
             let command = match layout.partitioning() {
+                patterns if self.router.protocol() >= CLUSTER_EPOCHS => {
+                    AdminCommand::RecordShardsIn(epoch, layout.count(), patterns.clone())
+                }
                 patterns if patterns.is_empty() => AdminCommand::RecordShards(layout.count()),
                 patterns => AdminCommand::RecordPartitionedShards(layout.count(), patterns.clone()),
             };
@@ -49,6 +54,7 @@ impl Resharder {
     /// Takes the next step that a shard needs. Returns whether it has deleted leftovers.
     async fn keep_up_shard(
         &self,
+        epoch: Epoch,
         layout: Layout,
         shard: ShardId,
         group: &RaftGroup<Replica>,
@@ -66,6 +72,10 @@ impl Resharder {
         let began = Instant::now();
         let deadline = began + COMMAND_TIMEOUT;
         if !is_confirmed {
+            // The shard may have been recovered since this round began.
+            if self.groups.map(ClusterMap::cluster_epoch) != epoch {
+                return false;
+            }
             let confirm = SplitCommand::Confirm(share).partitioned(layout.partitioning());
             self.propose(group, confirm, deadline).await;
         } else if has_leftovers {

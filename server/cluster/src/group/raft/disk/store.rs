@@ -95,6 +95,13 @@ impl GroupStore {
         self.append(&Record::<()>::Slot(*slot));
     }
 
+    /// Records that the slot is unused again. Its replica is deleted.
+    pub fn reset(&self) {
+        let mut slot = self.slot();
+        *slot = SlotState::UNUSED;
+        self.append(&Record::<()>::Slot(*slot));
+    }
+
     /// Records that the replica continues as the sole voter of `epoch`.
     pub(crate) fn recover_replica(&self, epoch: Epoch, addr: String) {
         let mut slot = self.slot();

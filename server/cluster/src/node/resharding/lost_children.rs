@@ -1,0 +1,75 @@
+//! Deletes the replicas of *lost children*: shards whose splits a recovery has undone.
+//!
+//! The map lacks such a shard, so its replica is [outdated](crate::cluster_map::ClusterMap::shard_epoch), and no leader
+//! will ever retire it. The replica is kept while the cluster may still need it: the recovery may have lost only the
+//! map's record of the split, and not the parent's decision.
+
+use trandb_engine::{ShardId, Slot};
+
+use super::Resharder;
+use crate::{
+    ids::GroupId,
+    node::{
+        names::group_list,
+        replicas::{
+            catch_up::has_current_map,
+            replica::{Replica, delete_replica},
+            slot::ReplicaSlot,
+        },
+    },
+};
+
+impl Resharder {
+    pub(super) async fn delete_lost_children(&self) {
+        let groups = &self.groups;
+        let placed = groups.map(|map| map.placed_shards().len());
+        let unplaced = groups.shards().skip(placed);
+        let outdated: Vec<_> = unplaced.filter(|(_, it)| it.has_outdated_state()).collect();
+        // An evicted node gets no further replicas, so its map has all shards that it may hold.
+        if outdated.is_empty()
+            || !(groups.is_evicted() || has_current_map(groups, &self.admin.peers).await)
+        {
+            return;
+        }
+        let mut deleted = Vec::new();
+        for (child, slot) in outdated {
+            if !self.is_undecided(child).await || !self.reset_slot(child, slot).await {
+                break;
+            }
+            deleted.push(GroupId::of_shard(child));
+        }
+        if !deleted.is_empty() {
+            tracing::warn!(
+                groups = group_list(deleted),
+                "a recovery has undone a split: deleted this node's replica of the new shard"
+            );
+        }
+    }
+
+    /// Whether the shard that has the keys of `child` confirms that it has not given them up.
+    pub(super) async fn is_undecided(&self, child: ShardId) -> bool {
+        let before @ (_, layout) = self.groups.layout.with_epoch();
+        let ancestor = layout.route_slot(Slot(child.0));
+        ancestor != child
+            && self.learn_splits(ancestor).await
+            && self.groups.layout.with_epoch() == before
+    }
+
+    /// Deletes all traces of the child, so that a later split can found it again. Returns `false` if the map has
+    /// placed the child meanwhile.
+    async fn reset_slot(&self, child: ShardId, slot: &ReplicaSlot<Replica>) -> bool {
+        let fence = slot.fence().await;
+        if self.groups.map(|map| map.placement(child).is_some()) {
+            return false;
+        }
+        let replica = slot.replica();
+        fence.reset();
+        if let Some(replica) = replica {
+            delete_replica(&replica).await;
+        }
+        if let Some(store) = self.factory.store(GroupId::of_shard(child)) {
+            store.reset();
+        }
+        true
+    }
+}
