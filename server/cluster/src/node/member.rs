@@ -21,7 +21,7 @@ use super::{
     lifecycle::Lifecycle,
     membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
     reconciler::Reconciler,
-    recovery::{AutomaticRecovery, EpochFollower},
+    recovery::{AutomaticRecovery, EpochFollower, check_stored_children},
     replicas::{
         catch_up::CatchUp,
         consistency::ConsistencyCheck,
@@ -29,7 +29,7 @@ use super::{
         factory::ReplicaFactory,
         groups::Groups,
         known_layout::KnownLayout,
-        retirement::{ReplicaRetirement, retire_before_start},
+        retirement::ReplicaRetirement,
         slot::ReplicaSlot,
         snapshot_scheduler::SnapshotScheduler,
         watchdog::ReplicaWatchdog,
@@ -264,7 +264,7 @@ impl MemberBuilder {
         mut stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
         if let Some(newest) = &self.newest_map {
-            retire_before_start(&mut stored, newest, factory).await;
+            check_stored_children(&mut stored, newest, factory).await;
         }
         let plan = &factory.plan;
         let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);

@@ -3,9 +3,9 @@
 //! The node that receives a request answers it itself, or names the node that can. It never
 //! forwards the request, so a request takes one hop.
 //!
-//! The envelope of a [`ForwardedRequest`] has the sender's epoch of the cluster, and a node in another epoch refuses the
-//! request. Before [version 13](trandb_database::protocol::CLUSTER_EPOCHS), and for all other requests, the envelope
-//! has the first epoch.
+//! The envelope of a [`ForwardedRequest`] has the sender's epoch of the cluster, and a node in another epoch refuses
+//! the request. Before [version 13](trandb_database::protocol::CLUSTER_EPOCHS), and for all other requests, the
+//! envelope has the first epoch.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

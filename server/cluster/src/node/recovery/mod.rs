@@ -28,9 +28,9 @@
 //! Each recovery of any group begins a new [epoch of the cluster](crate::cluster_map::ClusterMap::cluster_epoch), which
 //! a node learns with the map. A replica counts only in the epoch that the map has for its group, and a group that the
 //! recovered map lacks can only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
-//! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count. Forwarded
-//! requests and records of splits name the cluster's epoch, and are refused in any other one. An outdated replica is
-//! deleted once the cluster goes on without it.
+//! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count.
+//! Forwarded requests and records of splits name the cluster's epoch, and are refused in any other one. An outdated
+//! replica is deleted once the cluster goes on without it.
 //!
 //! # Data loss
 //!
@@ -55,6 +55,7 @@ mod automatic;
 mod epochs;
 mod manual;
 mod quorum_loss;
+mod stored_children;
 mod summaries;
 
 pub use manual::RecoveredGroup;
@@ -62,6 +63,7 @@ pub use manual::RecoveredGroup;
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
+pub(super) use stored_children::check_stored_children;
 pub(super) use summaries::{
     has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
 };

@@ -19,24 +19,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use trandb_database::task::sleep_coalesced;
 use trandb_engine::ShardId;
 
 use super::{
-    factory::ReplicaFactory,
     groups::Groups,
     replica::{Replica, delete_replica},
     slot::ReplicaSlot,
 };
 use crate::{
-    cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, ReadError, ReplicaId, StateMachine},
-    ids::{Epoch, GroupId, NodeId},
+    ids::{Epoch, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        disk::StoredGroups,
         lifecycle::Lifecycle,
         peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
         requests::read_index::{self, ReadIndexSender},
@@ -47,9 +43,6 @@ use crate::{
 
 /// Time between two checks of all slots.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The rounds in which a node that starts asks for a leader without a membership change in progress.
-const START_ROUNDS_MAX: u32 = 4;
 
 /// Retires replicas until the node stops.
 pub(crate) struct ReplicaRetirement {
@@ -98,60 +91,6 @@ impl ReplicaRetirement {
             tracing::debug!(%shard, "replica deleted: other nodes hold the shard");
         }
     }
-}
-
-/// Retires the `stored` replicas of children before they start, if this node has missed a recovery of the members group.
-///
-/// Before [version 13](trandb_database::protocol::CLUSTER_EPOCHS) a recovered cluster founds its children in the first
-/// epoch. So only the child's leader can tell its own replicas from those of a lost child with the same id.
-pub(in crate::node) async fn retire_before_start(
-    stored: &mut StoredGroups,
-    newest: &ClusterMap,
-    factory: &ReplicaFactory,
-) {
-    if newest.members_placement().epoch <= stored.members_group.slot.epoch {
-        return;
-    }
-    let shards = (0..).map(ShardId).zip(&mut stored.shards);
-    let children = shards.skip(factory.plan.config.shards.get().into());
-    let ambiguous = children.filter(|(shard, stored)| {
-        stored.replica.is_some() && newest.shard_epoch(*shard) == Epoch::FIRST
-    });
-    let mut checks = Vec::new();
-    for (shard, stored) in ambiguous {
-        checks.push(async move {
-            if let Some(id) = stored.slot.latest
-                && is_retired(&factory.peers, newest, shard, id).await
-            {
-                (stored.replica, stored.slot.is_occupied) = (None, false);
-                if let Some(store) = factory.store(GroupId::of_shard(shard)) {
-                    store.delete_replica(stored.slot.epoch);
-                }
-            }
-        });
-    }
-    join_all(checks).await;
-}
-
-/// Whether the leader of `shard` confirms that the replica `id` of this node is no member.
-async fn is_retired(peers: &Peers, map: &ClusterMap, shard: ShardId, id: ReplicaId) -> bool {
-    let created = id.created;
-    let request = PeerRequest::CheckMembership(MembershipQuery::Shard { shard, created });
-    let others: Vec<_> = map.addresses().filter(|to| to.node != id.node).collect();
-    for _ in 0..START_ROUNDS_MAX {
-        let checks = peer_request::send_to_all(peers, &others, &request).await;
-        let verdicts = checks.iter().filter_map(|(_, check)| match check {
-            MembershipCheck::Member => Some(false),
-            MembershipCheck::Removed(_) => Some(true),
-            MembershipCheck::Unknown(_) => None,
-        });
-        // The lost child may have a leader too, which counts the replica as a member.
-        if let Some(is_removed) = verdicts.max() {
-            return is_removed;
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    false
 }
 
 /// Whether no group needs this evicted node any more: it holds no shard and is no member of the
