@@ -14,6 +14,7 @@ mod elections;
 mod failed_replicas;
 mod full_logs;
 mod load;
+mod lost_splits;
 mod members;
 mod moves;
 mod network;

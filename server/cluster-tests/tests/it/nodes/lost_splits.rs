@@ -1,0 +1,241 @@
+//! Recoveries from a survivor that has missed a resharding, and the return of the nodes that have seen it.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trandb_common::Partitioning;
+use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS, ProtocolVersion};
+use trandb_engine::{ListQuery, ShardId};
+use trandb_storage::Fsync;
+
+use super::{
+    cluster::{Cluster, SHARD, after, key, throughout, value, within},
+    databases::put_key,
+};
+use crate::{
+    codec::decode,
+    ids::Epoch,
+    node::{
+        ExitReason,
+        membership::admin_command::AdminCommand,
+        peer_request::{ForwardedRequest, PeerRequest},
+        requests::shard_request::{RouteError, RouteResult, ShardRequest},
+    },
+    transport::Transport as _,
+};
+
+const KEYS: usize = 20;
+const SURVIVOR: usize = 2;
+const DEAD: [usize; 2] = [0, 1];
+const ALL: [usize; 3] = [0, 1, 2];
+
+fn names() -> impl Iterator<Item = String> {
+    (0..KEYS).map(|number| format!("t/{number}/k"))
+}
+
+async fn fill(cluster: &Cluster, at: usize, text: &str) {
+    let database = cluster.database(at).await;
+    for name in names() {
+        put_key(&database, &name, text).await;
+    }
+}
+
+async fn assert_filled(cluster: &Cluster, nodes: &[usize], text: &str) {
+    for at in nodes {
+        let database = cluster.database(*at).await;
+        for name in names() {
+            let found = database.get(&key(&name)).await;
+            let found = found.map(|found| Some(found?.value));
+            assert_eq!(found, Ok(Some(value(text))), "{name} at machine {at}");
+        }
+        let count = database.count(ListQuery::new("t/", 0)).await;
+        assert_eq!(count, Ok(KEYS as u64));
+    }
+}
+
+/// Splits the shard into four, by patterns, while the survivor is down.
+async fn missed_resharding(version: ProtocolVersion) -> Cluster {
+    let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    fill(&cluster, 0, "old").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[SURVIVOR]);
+    let (count, patterns) = (4.try_into().expect("not 0"), "t/*/".parse().expect("legal"));
+    let resharded = cluster.node(0).reshard(count, patterns, after(5)).await;
+    assert_eq!(resharded, Ok(()));
+    cluster.await_shards(&DEAD, 4).await;
+    sleep(Duration::from_secs(1)).await;
+    cluster
+}
+
+/// Recovers the survivor, which has one shard, and writes all keys.
+async fn recover_survivor(cluster: &mut Cluster) {
+    cluster.join(SURVIVOR).await;
+    cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+    fill(cluster, SURVIVOR, "new").await;
+}
+
+async fn recovered_without_the_splits(version: ProtocolVersion) -> Cluster {
+    let mut cluster = missed_resharding(version).await;
+    cluster.crash(&DEAD);
+    recover_survivor(&mut cluster).await;
+    cluster
+}
+
+fn holds_child(cluster: &Cluster, at: usize) -> bool {
+    (1..4).any(|shard| {
+        cluster
+            .node(at)
+            .replica(ShardId(shard), |_, _| ())
+            .is_some()
+    })
+}
+
+async fn assert_splits_stay_undone(cluster: &Cluster) {
+    throughout(10, "the survivor has one shard", || {
+        !cluster.router(SURVIVOR).layout().has_split()
+    })
+    .await;
+    cluster.settle().await;
+    assert!(ALL.iter().all(|at| !holds_child(cluster, *at)));
+    assert_filled(cluster, &ALL, "new").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_bring_back_no_split() {
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        let mut cluster = recovered_without_the_splits(version).await;
+        cluster.start_all();
+        assert_splits_stay_undone(&cluster).await;
+
+        // The disks have no trace of the children either.
+        cluster.crash(&ALL);
+        let cluster = cluster.run().await;
+        assert_eq!(cluster.reshard(0, 4).await, Ok(()));
+        cluster.await_shards(&ALL, 4).await;
+        cluster.settle().await;
+        assert_filled(&cluster, &ALL, "new").await;
+        let layout = cluster.router(0).layout();
+        assert_eq!(*layout.partitioning(), Partitioning::NONE);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn running_nodes_forget_their_splits_when_the_network_is_back() {
+    let mut cluster = missed_resharding(CLUSTER_EPOCHS).await;
+    cluster.network.isolate(&[SURVIVOR]);
+    recover_survivor(&mut cluster).await;
+    cluster.network.heal();
+    assert_splits_stay_undone(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_child_never_joins_a_later_child() {
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        let cluster = recovered_without_the_splits(version).await;
+        assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
+        cluster.await_shards(&[SURVIVOR], 2).await;
+        fill(&cluster, SURVIVOR, "newer").await;
+        let cluster = cluster.run().await;
+        cluster.await_shards(&ALL, 2).await;
+        assert_filled(&cluster, &ALL, "newer").await;
+    }
+}
+
+/// Machine 1 is down, and becomes a founder of the later child. Its replica of the lost child has the same id.
+#[tokio::test(start_paused = true)]
+async fn lost_child_never_stands_in_for_an_absent_founder() {
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        let mut cluster = recovered_without_the_splits(version).await;
+        cluster.start(0);
+        within(15, "the node is ready", || cluster.is_ready(0)).await;
+        assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
+        cluster.await_shards(&[0, SURVIVOR], 2).await;
+        fill(&cluster, SURVIVOR, "newer").await;
+        let mut cluster = cluster.run().await;
+        cluster.await_shards(&ALL, 2).await;
+        cluster.crash(&[SURVIVOR]);
+        sleep(Duration::from_secs(3)).await;
+        assert_filled(&cluster, &DEAD, "newer").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_nodes_with_lost_children_end() {
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        let mut cluster = recovered_without_the_splits(version).await;
+        for at in DEAD {
+            cluster.remove(SURVIVOR, at).await;
+        }
+        cluster.start_all();
+        within(20, "the removed nodes end", || {
+            DEAD.map(|at| cluster.exit_reason(at)) == [Some(ExitReason::Removed); 2]
+        })
+        .await;
+        assert_filled(&cluster, &[SURVIVOR], "new").await;
+    }
+}
+
+/// The survivor's map is from before the resharding, or from its beginning.
+#[tokio::test(start_paused = true)]
+async fn split_survives_the_loss_of_its_record() {
+    for has_target in [false, true] {
+        let mut cluster = Cluster::new(3).run().await;
+        let before = cluster.node(0).map();
+        assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+        let old = if has_target {
+            cluster.node(0).map()
+        } else {
+            before
+        };
+        cluster.await_shards(&ALL, 2).await;
+        fill(&cluster, 0, "kept").await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.crash(&DEAD);
+        let members_group = cluster.router(SURVIVOR).groups.members_group();
+        members_group.tamper(|map| *map = old.expect("a member"));
+        cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+        assert_filled(&cluster, &[SURVIVOR], "kept").await;
+    }
+}
+
+/// Sends what a node sends that has not heard of the recovery yet.
+#[tokio::test(start_paused = true)]
+async fn requests_and_records_of_an_earlier_epoch_are_refused() {
+    let mut cluster = Cluster::new(3).run().await;
+    cluster.crash(&DEAD);
+    cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+    let cluster = cluster.run().await;
+    let leader = ALL.map(|at| cluster.router(at).is_leader_of(SHARD));
+    let leader = leader.iter().position(|it| *it).expect("a leader");
+    let sender = cluster.node((leader + 1) % 3);
+    let member = sender.member.get().expect("a member");
+
+    let mut others = member.groups.other_nodes().into_iter();
+    let to = others.find(|to| to.node == cluster.status(leader).me.node);
+    let to = to.expect("a member");
+    let read = async |epoch| {
+        let request = PeerRequest::Shard(ForwardedRequest {
+            shard: SHARD,
+            time_left: 1_000,
+            operation: ShardRequest::Read(key("k")),
+        });
+        let response = sender
+            .peers
+            .call(&to, request.to_request_in(epoch), after(1));
+        let result: Option<RouteResult> = decode(&response.await.expect("a response"));
+        result.expect("a result").map(drop)
+    };
+    assert_eq!(read(Epoch::FIRST).await, Err(RouteError::NotLeader(None)));
+    assert_eq!(read(member.groups.layout.epoch()).await, Ok(()));
+
+    let two = 2.try_into().expect("not 0");
+    for record in [
+        AdminCommand::RecordShardsIn(Epoch::FIRST, two, Partitioning::NONE),
+        AdminCommand::RecordShards(two),
+    ] {
+        let recorded = member.admin.run_at_leader(&record, after(1)).await;
+        assert!(recorded.is_err(), "{record:?}");
+    }
+    assert!(!cluster.router(leader).layout().has_split());
+}
