@@ -1,19 +1,29 @@
 //! The inside of a node, for `trandb-cluster-tests`. The shipped server is built without this module.
 
+use std::{num::NonZeroU16, time::Duration};
+
+use tokio::time::Instant;
+use trandb_common::{Key, Partitioning};
 use trandb_engine::{Command, Shard, ShardId};
 
 use super::{
-    Node, Router,
+    AdminError, Node, Router,
+    membership::admin_command::AdminCommand,
     peer_request::{ForwardedRequest, PeerRequest},
     replicas::replica::Replica,
-    requests::shard_request::ShardRequest,
+    requests::shard_request::{RouteError, RouteResult, ShardRequest},
 };
 use crate::{
     bootstrap::BootstrapRequest,
+    cluster_map::ClusterMap,
     codec::decode,
     group::{ChangeError, Group as _, RaftGroup, ReplicaId},
-    ids::{GroupId, NodeId},
+    ids::{Epoch, GroupId, NodeId},
+    transport::Transport as _,
 };
+
+/// The time for a request to another node.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// The router, from the node's joining on, also after the node has stopped.
@@ -34,6 +44,46 @@ impl Node {
     /// Makes this a node that has not heard of any split yet.
     pub fn forget_splits(&self) {
         self.groups().expect("a member").layout.forget_splits();
+    }
+
+    /// Changes this node's map without the knowledge of the members group.
+    pub fn tamper_map(&self, change: impl FnOnce(&mut ClusterMap)) {
+        let groups = self.groups().expect("a member");
+        groups.members_group().tamper(change);
+    }
+
+    /// Forwards a read to the node `to`, as a node in this epoch of the cluster would. Returns `false` if that node
+    /// refuses it, and names no leader.
+    pub async fn is_read_served(&self, to: NodeId, shard: ShardId, epoch: Epoch) -> bool {
+        let others = self.groups().expect("a member").other_nodes();
+        let to = others.iter().find(|other| other.node == to);
+        let request = PeerRequest::Shard(ForwardedRequest {
+            shard,
+            time_left: 1_000,
+            operation: ShardRequest::Read(Key::new("k").expect("legal")),
+        });
+        let (request, deadline) = (request.to_request_in(epoch), Instant::now() + TIMEOUT);
+        let response = self.peers.call(to.expect("a member"), request, deadline);
+        let result: Option<RouteResult> = decode(&response.await.expect("a response"));
+        match result.expect("a result") {
+            Ok(_) => true,
+            Err(RouteError::NotLeader(None)) => false,
+            Err(error) => panic!("{error:?}"),
+        }
+    }
+
+    /// Asks the map to record a second shard that was seen in this epoch of the cluster. Without an epoch it sends the
+    /// command of earlier protocol versions.
+    pub async fn record_split(&self, epoch: Option<Epoch>) -> Result<(), AdminError> {
+        let two = NonZeroU16::new(2).expect("not 0");
+        let command = match epoch {
+            Some(epoch) => AdminCommand::RecordShardsIn(epoch, two, Partitioning::NONE),
+            None => AdminCommand::RecordShards(two),
+        };
+        let admin = &self.member.get().expect("a member").admin;
+        admin
+            .run_at_leader(&command, Instant::now() + TIMEOUT)
+            .await
     }
 }
 

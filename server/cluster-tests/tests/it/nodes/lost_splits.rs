@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trandb_cluster::{ids::Epoch, node::ExitReason};
 use trandb_common::Partitioning;
 use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS, ProtocolVersion};
 use trandb_engine::{ListQuery, ShardId};
@@ -11,17 +12,6 @@ use trandb_storage::Fsync;
 use super::{
     cluster::{Cluster, SHARD, after, key, throughout, value, within},
     databases::put_key,
-};
-use crate::{
-    codec::decode,
-    ids::Epoch,
-    node::{
-        ExitReason,
-        membership::admin_command::AdminCommand,
-        peer_request::{ForwardedRequest, PeerRequest},
-        requests::shard_request::{RouteError, RouteResult, ShardRequest},
-    },
-    transport::Transport as _,
 };
 
 const KEYS: usize = 20;
@@ -192,8 +182,9 @@ async fn split_survives_the_loss_of_its_record() {
         fill(&cluster, 0, "kept").await;
         sleep(Duration::from_secs(1)).await;
         cluster.crash(&DEAD);
-        let members_group = cluster.router(SURVIVOR).groups.members_group();
-        members_group.tamper(|map| *map = old.expect("a member"));
+        cluster
+            .node(SURVIVOR)
+            .tamper_map(|map| *map = old.expect("a member"));
         cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
         assert_filled(&cluster, &[SURVIVOR], "kept").await;
     }
@@ -209,33 +200,17 @@ async fn requests_and_records_of_an_earlier_epoch_are_refused() {
     let leader = ALL.map(|at| cluster.router(at).is_leader_of(SHARD));
     let leader = leader.iter().position(|it| *it).expect("a leader");
     let sender = cluster.node((leader + 1) % 3);
-    let member = sender.member.get().expect("a member");
 
-    let mut others = member.groups.other_nodes().into_iter();
-    let to = others.find(|to| to.node == cluster.status(leader).me.node);
-    let to = to.expect("a member");
-    let read = async |epoch| {
-        let request = PeerRequest::Shard(ForwardedRequest {
-            shard: SHARD,
-            time_left: 1_000,
-            operation: ShardRequest::Read(key("k")),
-        });
-        let response = sender
-            .peers
-            .call(&to, request.to_request_in(epoch), after(1));
-        let result: Option<RouteResult> = decode(&response.await.expect("a response"));
-        result.expect("a result").map(drop)
-    };
-    assert_eq!(read(Epoch::FIRST).await, Err(RouteError::NotLeader(None)));
-    assert_eq!(read(member.groups.layout.epoch()).await, Ok(()));
+    let (to, epoch) = (
+        cluster.status(leader).me.node,
+        sender.map().expect("a member").cluster_epoch(),
+    );
+    let read = |epoch| sender.is_read_served(to, SHARD, epoch);
+    assert!(!read(Epoch::FIRST).await);
+    assert!(read(epoch).await);
 
-    let two = 2.try_into().expect("not 0");
-    for record in [
-        AdminCommand::RecordShardsIn(Epoch::FIRST, two, Partitioning::NONE),
-        AdminCommand::RecordShards(two),
-    ] {
-        let recorded = member.admin.run_at_leader(&record, after(1)).await;
-        assert!(recorded.is_err(), "{record:?}");
+    for epoch in [Some(Epoch::FIRST), None] {
+        assert!(sender.record_split(epoch).await.is_err(), "{epoch:?}");
     }
     assert!(!cluster.router(leader).layout().has_split());
 }

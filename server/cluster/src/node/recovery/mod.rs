@@ -48,7 +48,7 @@
 //! - A shard starts empty only if an operator has accepted that for this shard.
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!
-//! Tests: `quorum_loss`; `node/tests/lost_splits.rs`; `integration-tests/simulation/tests`;
+//! Tests: `quorum_loss`; `nodes/lost_splits.rs` of `cluster-tests`; `integration-tests/simulation/tests`;
 //! `integration-tests/tests/cluster` with processes.
 
 mod automatic;
