@@ -412,6 +412,11 @@ planted *ARGUMENTS:
     {{ build_as_for_tests }} --bin trandb-planted
     {{ target_dir }}/debug/trandb-planted "$@"
 
+[private]
+planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-delete" "expiry-passes-a-lock" \
+    "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
+    "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
+
 # Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`
 [group('benchmarks')]
 bench *FLAGS:
@@ -461,10 +466,10 @@ _with-shipped-server *COMMAND: _static-binary
 _static-binary TARGET=host *FLAGS:
     {{ build_as_shipped }} -p trandb-server -p trandb-cli --target "$@"
 
-# The suites before a tag; like `release-check`, it continues where it stopped
+# The suites before a tag
 [group('publishing')]
-publish-check *FLAGS:
-    @{{ checks }} publish-check "$@"
+publish-check:
+    @{{ checks }} publish-check
 
 # Build archives and Debian packages for Linux into target/dist (needs Debian or Ubuntu); `just dist amd64`: only these
 [group('publishing')]

@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 
 from cache import Cache, read_files
-from jobs import Result
 from records import Records
 from run import Run, add_cargo_programs_to_path, run_rustc
 from suites import BUILD, CheckError, Suite, Suites, load_suites
@@ -19,11 +18,11 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="just")
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("check", description="Runs all suites of the gate.")
-    for tier in ("release", "publish"):
-        command = commands.add_parser(
-            f"{tier}-check", description=f"Runs the suites of the tier {tier} that have not passed with these inputs."
-        )
-        command.add_argument("--status", action="store_true", help="only print the status; fail unless all have passed")
+    release = commands.add_parser(
+        "release-check", description="Runs the suites that have not passed with these inputs."
+    )
+    release.add_argument("--status", action="store_true", help="only print the status; fail unless all have passed")
+    commands.add_parser("publish-check", description="Runs all suites that a publisher needs.")
     suite = commands.add_parser("suite", description="Runs the named suites. Without a name it lists all suites.")
     suite.add_argument("names", nargs="*", metavar="NAME")
     return parser.parse_args()
@@ -55,24 +54,18 @@ def main(arguments: argparse.Namespace) -> bool:
     if getattr(arguments, "status", False):
         return print_status(chosen, Records(cache.records, read_files(CHECKOUT), compiler))
 
-    with cache.lock():
+    with cache.lock() as lock:
         files = read_files(CHECKOUT)
         records = Records(cache.records, files, compiler)
-
-        def record(result: Result) -> None:
-            if result.suite.tier != "gate":
-                records.store(result.suite, has_passed=not result.problems)
-
-        resumes = tier in ("release", "publish")
-        due = [suite for suite in chosen if not (resumes and records.status(suite) == "passed")]
+        due = [suite for suite in chosen if not (tier == "release" and records.status(suite) == "passed")]
         cache.trim()
         cache.copy(CHECKOUT, files)
-        run = Run(suites, cache)
-        run.execute(with_build(suites, due), record)
+        run = Run(suites, cache, lock, records)
+        run.execute(with_build(suites, due))
         if tier == "gate":
             run.check_ceilings()
         run.report()
-        if resumes:
+        if tier == "release":
             print_status(chosen, records)
         return run.has_passed
 

@@ -49,11 +49,19 @@ class File:
             path.chmod(0o755 if self.is_executable else 0o644)
 
 
-def git(folder: Path, *arguments: str) -> str:
+def git(folder: Path, *arguments: str, given: str = "") -> str:
     # A hook's variables would point git to the checkout, whatever the folder.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
+    # The same files get the same commit.
+    for role in ("AUTHOR", "COMMITTER"):
+        environment |= {f"GIT_{role}_NAME": "check", f"GIT_{role}_EMAIL": "", f"GIT_{role}_DATE": "@0 +0000"}
     command = ["git", "-C", str(folder), *arguments]
-    return os.fsdecode(subprocess.run(command, check=True, stdout=subprocess.PIPE, env=environment).stdout)
+    done = subprocess.run(command, check=True, input=os.fsencode(given), stdout=subprocess.PIPE, env=environment)
+    return os.fsdecode(done.stdout).removesuffix("\n")
+
+
+def is_shallow(repository: Path) -> bool:
+    return git(repository, "rev-parse", "--is-shallow-repository") == "true"
 
 
 def list_files(folder: Path) -> list[str]:
@@ -74,8 +82,11 @@ class Cache:
         self.records = self.folder / "records"
 
     @contextmanager
-    def lock(self) -> Iterator[None]:
-        """Waits until no other check uses the folder."""
+    def lock(self) -> Iterator[int]:
+        """Waits until no other check uses the folder, and yields the lock's descriptor.
+
+        If this program is killed, the lock lasts as long as a process has that descriptor.
+        """
         for folder in (self.tree, self.logs, self.records):
             folder.mkdir(parents=True, exist_ok=True)
         with (self.folder / "lock").open("w") as lock:
@@ -84,26 +95,38 @@ class Cache:
             except BlockingIOError:
                 print(f"Another check uses {self.folder}. Waiting for its end.", flush=True)
                 fcntl.flock(lock, fcntl.LOCK_EX)
-            yield
+            try:
+                yield lock.fileno()
+            finally:
+                fcntl.flock(lock, fcntl.LOCK_UN)
 
     def copy(self, checkout: Path, files: dict[str, File]) -> None:
         """Makes the tree equal to these files of the checkout, and gives it the checkout's history."""
         if not (self.tree / ".git").exists():
             git(self.tree, "init", "--quiet", "--initial-branch=main")
-        git(self.tree, "fetch", "--quiet", "--no-tags", "--update-shallow", str(checkout), "HEAD")
-        commit = git(self.tree, "rev-parse", "FETCH_HEAD").strip()
-        # An optimized program names its commit, and is built again whenever the branch is written.
-        if commit not in git(self.tree, "for-each-ref", "refs/heads/main"):
-            git(self.tree, "update-ref", "refs/heads/main", commit)
-        for name in list_files(self.tree):
-            if name not in files:
-                self._remove(self.tree / name)
+        (self.tree / ".git/index.lock").unlink(missing_ok=True)
+        removed = [name for name in list_files(self.tree) if name not in files]
+        for name in removed:
+            self._remove(self.tree / name)
         for name, file in files.items():
             if File.read(self.tree / name) != file:
                 file.write(self.tree / name)
-        git(self.tree, "add", "--all")
+        git(self.tree, "update-index", "--force-remove", "-z", "--stdin", given="".join(f"{it}\0" for it in removed))
+        git(self.tree, "update-index", "--add", "-z", "--stdin", given="".join(f"{it}\0" for it in files))
+        self._follow_history(checkout)
         (self.folder / "shared").unlink(missing_ok=True)
         (self.folder / "shared").symlink_to(checkout.parent / "shared")
+
+    def _follow_history(self, checkout: Path) -> None:
+        """Sets `HEAD` to that of the checkout. Uncommitted changes become a commit, since some tests read `HEAD`."""
+        depth = "--unshallow" if is_shallow(self.tree) and not is_shallow(checkout) else "--update-shallow"
+        git(self.tree, "fetch", "--quiet", "--no-tags", depth, str(checkout), "HEAD")
+        commit, content = git(self.tree, "rev-parse", "FETCH_HEAD"), git(self.tree, "write-tree")
+        if content != git(self.tree, "rev-parse", f"{commit}^{{tree}}"):
+            commit = git(self.tree, "commit-tree", "--no-gpg-sign", "-p", commit, "-m", "Uncommitted changes", content)
+        # An optimized program names its commit, and is built again whenever the branch is written.
+        if commit not in git(self.tree, "for-each-ref", "refs/heads/main"):
+            git(self.tree, "update-ref", "refs/heads/main", commit)
 
     def _remove(self, path: Path) -> None:
         if File.read(path):

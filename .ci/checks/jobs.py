@@ -30,21 +30,24 @@ class Result:
 class Job:
     """A suite in a process group of its own. Its output goes to a log."""
 
-    def __init__(self, suite: Suite, tree: Path, log: Path, environment: dict[str, str]) -> None:
+    def __init__(self, suite: Suite, tree: Path, log: Path, environment: dict[str, str], lock: int) -> None:
         self.suite = suite
         self._log = log
         self._began = time.monotonic()
         self._ended: Result | None = None
+        # The shell holds the cache's lock, and does not pass it on.
+        script = f"{{ {suite.command}\n}} {lock}>&-"
         # Not a pipe, whose reader would also wait for any process that the suite has left behind.
         with log.open("wb") as output:
             self._process = subprocess.Popen(
-                [*(["nice", "-n", "19"] if suite.background else []), "bash", "-euo", "pipefail", "-c", suite.command],
+                [*(["nice", "-n", "19"] if suite.background else []), "bash", "-euo", "pipefail", "-c", script],
                 cwd=tree,
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 process_group=0,
+                pass_fds=[lock],
             )
 
     def poll(self) -> Result | None:

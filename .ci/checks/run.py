@@ -4,21 +4,22 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Callable
 from functools import cached_property
 from pathlib import Path
 
 import rules
 from cache import Cache
 from jobs import Job, Result
+from records import Records
 from suites import BUILD, Suite, Suites
 
 SLOWEST_TESTS_SHOWN = 20
 
 FOREIGN_VARIABLES = re.compile(
-    r"TRANDB_(?!HISTORIES$)|PROPTEST_|INSTA_|GIT_|RUSTFLAGS$|CARGO_(TARGET_DIR$|BUILD_(TARGET|BUILD)_DIR$|PROFILE_)"
+    r"TRANDB_(?!HISTORIES$)|PROPTEST_|INSTA_|PYTEST_|NODE_OPTIONS$|GIT_|.*RUSTFLAGS$"
+    r"|CARGO_(TARGET_DIR$|BUILD_(TARGET|BUILD)_DIR$|PROFILE_)"
 )
-"""Variables that would change the seeds, the build or the repository of a check."""
+"""Variables that would change the seeds, the tests, the build or the repository of a check."""
 
 
 def run_rustc(*arguments: str) -> str:
@@ -26,9 +27,11 @@ def run_rustc(*arguments: str) -> str:
 
 
 class Run:
-    def __init__(self, suites: Suites, cache: Cache) -> None:
+    def __init__(self, suites: Suites, cache: Cache, lock: int, records: Records) -> None:
         self._suites = suites
         self._cache = cache
+        self._lock = lock
+        self._records = records
         self._began = time.monotonic()
         self._results: list[Result] = []
         self._problems: list[str] = []
@@ -51,25 +54,28 @@ class Run:
     def _build(self) -> rules.Build:
         return rules.Build.inspect(self._cache.tree, self._environment)
 
-    def execute(self, suites: list[Suite], on_result: Callable[[Result], None] = lambda _: None) -> None:
+    def execute(self, suites: list[Suite]) -> None:
         """Runs the suites in their order. Only a failed build keeps the later ones from running."""
         jobs: list[Job] = []
         try:
             for suite in suites:
-                jobs.append(Job(suite, self._cache.tree, self._cache.logs / f"{suite.name}.log", self._environment))
-                if not suite.background:
-                    result = self._finish(jobs[-1], jobs)
-                    on_result(result)
-                    if suite.name == BUILD and result.problems:
-                        return
+                jobs.append(self._start(suite))
+                if not suite.background and not self._finish(jobs[-1], jobs) and suite.name == BUILD:
+                    return
             for job in jobs:
                 if job.suite.background:
-                    on_result(self._finish(job, jobs))
+                    self._finish(job, jobs)
         finally:
             for job in jobs:
                 job.stop()
 
-    def _finish(self, job: Job, others: list[Job]) -> Result:
+    def _start(self, suite: Suite) -> Job:
+        seed = {} if suite.tier == "gate" else {"CHECK_SEED": str(self._records.seed(suite))}
+        log = self._cache.logs / f"{suite.name}.log"
+        return Job(suite, self._cache.tree, log, self._environment | seed, self._lock)
+
+    def _finish(self, job: Job, others: list[Job]) -> bool:
+        """Waits for a job, and judges it. Returns whether it has passed."""
         suite = job.suite
         print(f"\n=== {suite.name}: {suite.about}", flush=True)
         result = job.follow(others)
@@ -83,7 +89,9 @@ class Run:
         if result.problems:
             self._problems.append(f"{suite.name}: {'; '.join(result.problems)}. To repeat it: just suite {suite.name}")
         self._results.append(result)
-        return result
+        if suite.tier == "release":
+            self._records.store(suite, has_passed=not result.problems)
+        return not result.problems
 
     def check_ceilings(self) -> None:
         """Holds the work of the whole gate against its ceilings. The counts mean nothing if a suite has not run."""

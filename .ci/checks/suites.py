@@ -23,7 +23,7 @@ class Suite:
     about: str
     run: str
     tools: list[str] = field(default_factory=list)
-    inputs: list[str] = field(default_factory=list)
+    unread: list[str] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     background: bool = False
 
@@ -32,6 +32,9 @@ class Suite:
         """The shell command, with the installation of its tools."""
         run = self.run.replace("{ignored}", " ".join(self.ignored))
         return f".ci/install-tools {' '.join(['just', *self.tools])}\n{run}"
+
+    def reads(self, file: str) -> bool:
+        return not any(f"{file}/".startswith(f"{path}/") for path in self.unread)
 
     def claims(self, test: str) -> bool:
         """Whether the suite is to run this ignored test."""
@@ -63,9 +66,9 @@ def load_suites(root: Path) -> Suites:
     path = root / ".ci/suites.toml"
     try:
         table = tomllib.loads(path.read_text())
-        shared = table["inputs"]
+        shared = table["unread"]
         suites = [
-            Suite(name=name, **entry | {"inputs": shared + entry.get("inputs", [])})
+            Suite(name=name, **entry | {"unread": shared + entry.get("unread", [])})
             for name, entry in table["suites"].items()
         ]
         ceilings = table["ceilings"]
@@ -74,7 +77,4 @@ def load_suites(root: Path) -> Suites:
     for suite in suites:
         if suite.tier not in TIERS:
             raise CheckError(f"{path}: the tier of {suite.name} is not one of {', '.join(TIERS)}")
-        for name in suite.inputs:
-            if not (root / name).exists():
-                raise CheckError(f"{path}: the input {name} of {suite.name} does not exist")
     return Suites(suites, ceilings)

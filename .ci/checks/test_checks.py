@@ -17,7 +17,7 @@ TESTS = """
 """
 
 SUITES = """
-inputs = ["code"]
+unread = [".ci/suites.toml", "code2"]
 
 [ceilings]
 simulated_ticks = 100
@@ -42,15 +42,20 @@ run = "echo tests >>$CALLS; bash tests.sh"
 [suites.first]
 tier = "release"
 about = ""
-inputs = ["docs"]
 run = "echo first >>$CALLS; $EXECUTABLE --ignored {ignored}"
 ignored = ["slow"]
 
 [suites.second]
 tier = "release"
 about = ""
+unread = ["docs", "second"]
 run = "echo second >>$CALLS; bash second.sh"
 """
+
+
+def git(folder, command):
+    words = f"git -c user.name=a -c user.email=a@example.com {command}".split()
+    return subprocess.run(words, cwd=folder, check=True, capture_output=True, text=True).stdout
 
 
 class Repository:
@@ -71,8 +76,8 @@ class Repository:
         for name in [".ci/install-tools", "code/a", "code2", "docs/a", "simulation.sh", "tests.sh", "second.sh"]:
             self.write(name, "#!/bin/sh\n")
         (self.root / ".ci/install-tools").chmod(0o755)
-        for command in ["init", "add .", "-c user.name=a -c user.email=a@example.com commit -m a"]:
-            subprocess.run(["git", *command.split()], cwd=self.root, check=True, capture_output=True)
+        for command in ["init", "add .", "commit -m a"]:
+            git(self.root, command)
 
     def write(self, name, text):
         (self.root / name).parent.mkdir(exist_ok=True)
@@ -94,6 +99,15 @@ class Repository:
         output, _ = process.communicate()
         assert process.returncode == code, output
         return output
+
+    def start_and_hang(self):
+        """Returns a release check that hangs in its second suite, and the id of the process that hangs."""
+        self.write("second.sh", '[ -e "$CALLS.hung" ] || { touch "$CALLS.hung"; echo $$ >>$CALLS; exec sleep 600; }')
+        process = self.start("release-check")
+        while len(self.calls()) < 4:
+            assert process.poll() is None
+            time.sleep(0.02)
+        return process, int(self.calls()[3])
 
     def calls(self):
         return self.log.read_text().split()
@@ -139,11 +153,12 @@ def test_copy_follows_uncommitted_changes(repository):
     compare = ["diff", "-r", "--no-dereference", "-x", ".git", repository.root, repository.tree]
     assert subprocess.run(compare).returncode == 0
     assert os.access(repository.tree / "tests.sh", os.X_OK)
+    assert git(repository.tree, "status --porcelain") == ""
 
 
 def test_seeds_of_the_environment_do_not_reach_a_suite(repository):
-    repository.environment |= {"TRANDB_SEEDS": "1", "PROPTEST_CASES": "1", "CARGO_TARGET_DIR": "elsewhere"}
-    repository.write("tests.sh", 'test -z "$TRANDB_SEEDS$PROPTEST_CASES$CARGO_TARGET_DIR"')
+    repository.environment |= {"TRANDB_SEEDS": "1", "PROPTEST_CASES": "1", "PYTEST_ADDOPTS": "-k none"}
+    repository.write("tests.sh", 'test -z "$TRANDB_SEEDS$PROPTEST_CASES$PYTEST_ADDOPTS$CHECK_SEED"')
     repository.run("check")
 
 
@@ -178,7 +193,7 @@ def test_gate_judges_the_list(repository, old, new, problem):
 
 @pytest.mark.parametrize(
     ("old", "new", "problem"),
-    [('"release"', '"relase"', "the tier of first"), ('["docs"]', '["doc"]', "doc of"), ("ignored =", "x =", "'x'")],
+    [('"release"', '"relase"', "the tier of first"), ("ignored =", "x =", "'x'")],
 )
 def test_wrong_list_is_refused(repository, old, new, problem):
     repository.edit_suites(old, new)
@@ -209,13 +224,32 @@ def test_release_check_repeats_only_what_has_changed(repository):
     assert repository.calls() == ["build", "first"]
     repository.edit_suites("bash second.sh", "true")
     assert repository.status(code=1) == ["passed", "stale"]
-    repository.write("code/a", "changed")
+    repository.write("any/new-file", "")
     assert repository.status(code=1) == ["stale", "stale"]
 
 
-def test_failure_replaces_an_earlier_pass(repository):
+def test_result_outlasts_a_run_with_other_inputs(repository):
     repository.run("release-check")
-    repository.write("second.sh", "exit 1")
+    repository.write("code/b", "")
+    repository.run("release-check")
+    (repository.root / "code/b").unlink()
+    assert repository.status(code=0) == ["passed", "passed"]
+
+
+def test_seed_changes_only_with_the_inputs(repository):
+    repository.write("second.sh", "echo $CHECK_SEED >>$CALLS")
+    seeds = []
+    for changed in ["docs/a", "docs/b", "code/b"]:
+        repository.write(changed, "changed")
+        repository.run("suite", "second")
+        seeds.append(int(repository.calls()[-1]))
+    assert seeds[0] == seeds[1] != seeds[2]
+
+
+def test_failure_replaces_an_earlier_pass(repository):
+    repository.write("second.sh", "exit ${CODE:-0}")
+    repository.run("release-check")
+    repository.environment["CODE"] = "1"
     repository.run("suite", "second", code=1)
     assert repository.status(code=1) == ["passed", "failed"]
     repository.run("release-check", code=1)
@@ -224,18 +258,36 @@ def test_failure_replaces_an_earlier_pass(repository):
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_release_check_ends_its_suite_and_continues_later(repository, number):
-    repository.write("second.sh", "echo $$ >>$CALLS; exec sleep 600")
-    process = repository.start("release-check")
-    while len(repository.calls()) < 4:
-        assert process.poll() is None
-        time.sleep(0.02)
-    sleeper = int(repository.calls()[3])
+    process, sleeper = repository.start_and_hang()
     process.send_signal(number)
     process.communicate()
     assert process.returncode == 130
     with pytest.raises(ProcessLookupError):
         os.kill(sleeper, 0)
     assert repository.status(code=1) == ["passed", "never run"]
-    repository.write("second.sh", "")
     repository.run("release-check")
     assert repository.calls() == ["build", "second"]
+
+
+def test_suite_of_a_killed_check_keeps_the_next_check_waiting(repository):
+    killed, sleeper = repository.start_and_hang()
+    try:
+        killed.kill()
+        killed.communicate()
+        (repository.tree / ".git/index.lock").touch()
+        waiting = repository.start("check")
+        assert waiting.stdout.readline().startswith("Another check")
+    finally:
+        os.kill(sleeper, signal.SIGKILL)
+    waiting.communicate()
+    assert waiting.returncode == 0
+
+
+def test_copy_gets_the_history_that_a_shallow_clone_lacked(repository, tmp_path):
+    git(repository.root, "commit --allow-empty -m b")
+    whole, repository.root = repository.root, tmp_path / "shallow"
+    git(tmp_path, f"clone --depth 1 file://{whole} shallow")
+    repository.run("suite", "build")
+    repository.root = whole
+    repository.run("suite", "build")
+    assert git(repository.tree, "log --format=%s").split() == ["b", "a"]

@@ -252,9 +252,10 @@ mod tests {
         assert_eq!(unwoven.collect::<Vec<_>>(), [""; 0]);
     }
 
-    /// It fails as soon as a module of tests moves. Only a run of the bugs shows that the tests themselves exist.
+    /// It fails as soon as a module of tests moves, or a named test is ignored. Only a run of the bugs shows that the
+    /// tests themselves exist.
     #[test]
-    fn every_named_test_is_in_a_module_that_exists() {
+    fn every_named_test_is_in_a_module_and_in_the_gate() {
         let root = working_copy::repository_root();
         let metadata = cargo_metadata::MetadataCommand::new()
             .current_dir(root)
@@ -271,15 +272,28 @@ mod tests {
                 return false;
             };
             let mut modules: Vec<&str> = test.test.split("::").collect();
-            modules.pop();
+            let function = format!("fn {}(", modules.pop().unwrap());
             // Unit tests are often in the file of the module that they test.
             modules.pop_if(|module| *module == "tests");
             let module = target.src_path.with_file_name(modules.join("/"));
-            module.is_dir() || module.with_extension("rs").is_file()
+            let files = [
+                module.with_extension("rs"),
+                module.join("mod.rs"),
+                module.join("tests.rs"),
+            ];
+            let mut texts = files
+                .iter()
+                .filter_map(|file| std::fs::read_to_string(file).ok());
+            let is_ignored = |item: &str| item.contains(&function) && item.contains("#[ignore");
+            (module.is_dir() || files[0].is_file())
+                && !texts.any(|text| text.split("\n\n").any(is_ignored))
         };
         let mut bugs = bug::all(root).unwrap();
         bugs.retain(|bug| !bug.found_by.as_ref().is_some_and(exists));
         let names: Vec<&str> = bugs.iter().map(|bug| bug.name.as_str()).collect();
-        assert!(names.is_empty(), "mend the line `Found-by` of {names:?}");
+        assert!(
+            names.is_empty(),
+            "`Found-by` names a missing or an ignored test in {names:?}"
+        );
     }
 }

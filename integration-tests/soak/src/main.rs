@@ -72,8 +72,9 @@ impl SoakRun {
 }
 
 fn main() -> ExitCode {
-    match soak(&Arguments::parse()) {
-        Ok(report) => exit_code(&report),
+    let arguments = Arguments::parse();
+    match soak(&arguments) {
+        Ok(report) => exit_code(&report, &arguments.only),
         Err(error) => {
             eprintln!("{error:#}");
             ExitCode::FAILURE
@@ -81,10 +82,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns 0 without findings, 1 with findings, and 130 if the run was interrupted.
-fn exit_code(report: &Report) -> ExitCode {
+/// Returns 1 after a finding, 130 if the run was interrupted, and 1 if one of the `named` layers was skipped.
+fn exit_code(report: &Report, named: &[String]) -> ExitCode {
+    let mut skipped = report.layers.iter().filter(|(_, it)| it.not_run.is_some());
+    let lacks_a_layer = skipped.any(|(name, _)| named.iter().any(|named| named == name));
     let code = match (report.findings(), report.stopped) {
-        (0, false) => 0,
+        (0, false) => u8::from(lacks_a_layer),
         (0, true) => 130,
         _ => 1,
     };
@@ -284,7 +287,7 @@ mod tests {
     fn finding_is_reported_and_fails() {
         let folder = tempfile::tempdir().expect("a folder");
         let report = report_of(run_with_lost_values, 600, folder.path());
-        assert_eq!(exit_code(&report), ExitCode::from(1));
+        assert_eq!(exit_code(&report, &[]), ExitCode::from(1));
         let finding = &report.layers[0].1.findings[0];
         assert_eq!(finding.what, "not-linearizable");
         let seed = finding.replay.split(' ').next().expect("a word");
@@ -302,12 +305,22 @@ mod tests {
     }
 
     #[test]
+    fn skipped_layer_fails_only_if_it_was_named() {
+        let report = Report {
+            layers: vec![("step", LayerResult::not_run("no build".to_owned()))],
+            ..Report::default()
+        };
+        assert_eq!(exit_code(&report, &[]), ExitCode::SUCCESS);
+        assert_eq!(exit_code(&report, &["step".to_owned()]), ExitCode::from(1));
+    }
+
+    #[test]
     fn harness_panic_is_a_finding() {
         let folder = tempfile::tempdir().expect("a folder");
         let report = report_of(|_| panic!("broken on purpose"), 600, folder.path());
         let finding = &report.layers[0].1.findings[0];
         assert!(finding.reason.contains("broken on purpose"), "{finding:?}");
-        assert_eq!(exit_code(&report), ExitCode::from(1));
+        assert_eq!(exit_code(&report, &[]), ExitCode::from(1));
     }
 
     #[test]
@@ -318,11 +331,11 @@ mod tests {
         assert!(outcome.findings.is_empty(), "{:?}", outcome.findings);
         assert!(outcome.counts.operations() > 0);
         assert_eq!(outcome.histories_checked, Some(outcome.counts.runs));
-        assert_eq!(exit_code(&report), ExitCode::SUCCESS);
+        assert_eq!(exit_code(&report, &[]), ExitCode::SUCCESS);
         let stopped = Report {
             stopped: true,
             ..report
         };
-        assert_eq!(exit_code(&stopped), ExitCode::from(130));
+        assert_eq!(exit_code(&stopped, &[]), ExitCode::from(130));
     }
 }
