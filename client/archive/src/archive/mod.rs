@@ -183,7 +183,7 @@ impl Archive {
         }
         // The base of a chain is no single backup: it lacks the changes.
         if let Some(chain) = NamedChain::at(&self.path) {
-            return Err(Error::NamedChain(chain));
+            return Err(Error::NamedChain(chain.to_string()));
         }
         let paths = names_in(&self.path)?
             .into_iter()

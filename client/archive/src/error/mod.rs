@@ -8,7 +8,7 @@ use std::{io, path::PathBuf};
 use trandb_backup::InvalidBackup;
 
 pub use self::{mirror::MirrorError, restore::RestoreError};
-use crate::{archive::NamedChain, time::Time};
+use crate::time::Time;
 
 /// A failure. Its message says what to do, unless its source does.
 #[derive(Debug, thiserror::Error)]
@@ -71,9 +71,9 @@ pub enum Error {
         /// The newest of its single backups.
         newest_backup: Option<PathBuf>,
     },
-    /// The directory is one chain, and not an archive.
+    /// The directory is one chain, and not an archive. The text says what to name instead.
     #[error("{0}")]
-    NamedChain(NamedChain),
+    NamedChain(String),
     /// The archive lacks the moment.
     #[error("there is no backup of {at}: {}", neighbours(*before, *after))]
     NotCovered {
