@@ -13,14 +13,14 @@ from suites import BUILD, CheckError, Suite, Suites, load_suites
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="just")
     commands = parser.add_subparsers(dest="command", required=True)
     commands.add_parser("check", description="Runs all suites of the gate.")
-    release = commands.add_parser(
-        "release-check", description="Runs the suites that have not passed with these inputs."
-    )
+    release = commands.add_parser("release-check", description="Runs the suites that have no result for these inputs.")
     release.add_argument("--status", action="store_true", help="only print the status; fail unless all have passed")
     commands.add_parser("publish-check", description="Runs all suites that a publisher needs.")
     suite = commands.add_parser("suite", description="Runs the named suites. Without a name it lists all suites.")
@@ -31,7 +31,9 @@ def parse_arguments() -> argparse.Namespace:
 def print_status(suites: list[Suite], records: Records) -> bool:
     """Returns whether all suites have passed."""
     for suite in suites:
-        print(f"{records.status(suite):10} {suite.name}")
+        status = records.status(suite)
+        advice = f"; after you have read its log: just suite {suite.name}" if status == "failed" else ""
+        print(f"{status:10} {suite.name}{advice}")
     return all(records.status(suite) == "passed" for suite in suites)
 
 
@@ -41,45 +43,55 @@ def with_build(suites: Suites, chosen: list[Suite]) -> list[Suite]:
     return [suite for suite in suites.all if suite in chosen or (needs_build and suite.name == BUILD)]
 
 
-def main(arguments: argparse.Namespace) -> bool:
+def run_suites(arguments: argparse.Namespace, cache: Cache, lock: int) -> bool:
     """Returns whether the check has passed."""
-    add_cargo_programs_to_path()
-    suites, cache, compiler = load_suites(CHECKOUT), Cache(), run_rustc("--version")
+    suites, files = load_suites(CHECKOUT), read_files(CHECKOUT)
+    records = Records(cache.records, files, run_rustc("--version"))
     tier = {"check": "gate", "release-check": "release", "publish-check": "publish"}.get(arguments.command)
     chosen = suites.of_tier(tier) if tier else [suites.named(name) for name in arguments.names]
-    if not chosen:
-        for suite in suites.all:
+    # A failure stands like a pass: repeating the suite could hide a rare bug.
+    due = [suite for suite in chosen if not (tier == "release" and records.status(suite) in ("passed", "failed"))]
+    cache.trim()
+    cache.copy(CHECKOUT, files)
+    run = Run(suites, cache, lock, records)
+    run.execute(with_build(suites, due), files)
+    if tier == "gate":
+        run.judge_gate()
+    if due:
+        run.report()
+    return print_status(chosen, records) if tier == "release" else run.has_passed
+
+
+def main(arguments: argparse.Namespace) -> bool:
+    add_cargo_programs_to_path()
+    cache = Cache()
+    if arguments.command == "suite" and not arguments.names:
+        for suite in load_suites(CHECKOUT).all:
             print(f"{suite.name:20} {suite.tier:8} {suite.about}")
         return True
-    if getattr(arguments, "status", False):
-        return print_status(chosen, Records(cache.records, read_files(CHECKOUT), compiler))
-
+    if arguments.command == "release-check" and arguments.status:
+        records = Records(cache.records, read_files(CHECKOUT), run_rustc("--version"))
+        return print_status(load_suites(CHECKOUT).of_tier("release"), records)
     with cache.lock() as lock:
-        files = read_files(CHECKOUT)
-        records = Records(cache.records, files, compiler)
-        due = [suite for suite in chosen if not (tier == "release" and records.status(suite) == "passed")]
-        cache.trim()
-        cache.copy(CHECKOUT, files)
-        run = Run(suites, cache, lock, records)
-        run.execute(with_build(suites, due))
-        if tier == "gate":
-            run.check_ceilings()
-        run.report()
-        if tier == "release":
-            print_status(chosen, records)
-        return run.has_passed
+        return run_suites(arguments, cache, lock)
+
+
+def interrupt(*_: object) -> None:
+    """The suites have process groups of their own. Further signals must not keep this program from ending them."""
+    for number in STOP_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    print("\n=== Interrupted. Ending the suites.", file=sys.stderr)
+    raise KeyboardInterrupt
 
 
 if __name__ == "__main__":
-    # The suites have process groups of their own, so they end only if this program ends them.
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in STOP_SIGNALS:
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, signal.default_int_handler)
+            signal.signal(number, interrupt)
     try:
         sys.exit(0 if main(parse_arguments()) else 1)
     except (CheckError, OSError, subprocess.CalledProcessError) as error:
         print(error, file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:
-        print("\n=== Interrupted", file=sys.stderr)
         sys.exit(130)

@@ -104,7 +104,15 @@ class Cache:
         """Makes the tree equal to these files of the checkout, and gives it the checkout's history."""
         if not (self.tree / ".git").exists():
             git(self.tree, "init", "--quiet", "--initial-branch=main")
-        (self.tree / ".git/index.lock").unlink(missing_ok=True)
+        for stale in list((self.tree / ".git").rglob("*.lock")):
+            stale.unlink()
+        self.write(files)
+        self._follow_history(checkout)
+        (self.folder / "shared").unlink(missing_ok=True)
+        (self.folder / "shared").symlink_to(checkout.parent / "shared")
+
+    def write(self, files: dict[str, File]) -> None:
+        """Makes the tree equal to these files. Files that git ignores stay."""
         removed = [name for name in list_files(self.tree) if name not in files]
         for name in removed:
             self._remove(self.tree / name)
@@ -113,9 +121,6 @@ class Cache:
                 file.write(self.tree / name)
         git(self.tree, "update-index", "--force-remove", "-z", "--stdin", given="".join(f"{it}\0" for it in removed))
         git(self.tree, "update-index", "--add", "-z", "--stdin", given="".join(f"{it}\0" for it in files))
-        self._follow_history(checkout)
-        (self.folder / "shared").unlink(missing_ok=True)
-        (self.folder / "shared").symlink_to(checkout.parent / "shared")
 
     def _follow_history(self, checkout: Path) -> None:
         """Sets `HEAD` to that of the checkout. Uncommitted changes become a commit, since some tests read `HEAD`."""

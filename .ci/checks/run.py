@@ -8,7 +8,7 @@ from functools import cached_property
 from pathlib import Path
 
 import rules
-from cache import Cache
+from cache import Cache, File
 from jobs import Job, Result
 from records import Records
 from suites import BUILD, Suite, Suites
@@ -54,11 +54,12 @@ class Run:
     def _build(self) -> rules.Build:
         return rules.Build.inspect(self._cache.tree, self._environment)
 
-    def execute(self, suites: list[Suite]) -> None:
-        """Runs the suites in their order. Only a failed build keeps the later ones from running."""
+    def execute(self, suites: list[Suite], files: dict[str, File]) -> None:
+        """Runs the suites in their order, each on these files. Only a failed build ends the run early."""
         jobs: list[Job] = []
         try:
             for suite in suites:
+                self._cache.write(files)
                 jobs.append(self._start(suite))
                 if not suite.background and not self._finish(jobs[-1], jobs) and suite.name == BUILD:
                     return
@@ -81,8 +82,6 @@ class Run:
         result = job.follow(others)
         if suite.tier == "gate" and self._suites.follows_build(suite):
             result.problems += rules.find_compilations(result.output)
-        if suite.name == BUILD and not result.problems:
-            self._problems += rules.find_unclaimed_tests(self._suites, self._build.ignored_tests)
         if suite.ignored and not result.problems:
             result.problems += rules.find_skipped_tests(suite, self._build.ignored_tests, result.output)
         print(f"=== {suite.name}: {'FAILED' if result.problems else 'passed'} after {result.seconds:.0f} s", flush=True)
@@ -93,8 +92,8 @@ class Run:
             self._records.store(suite, has_passed=not result.problems)
         return not result.problems
 
-    def check_ceilings(self) -> None:
-        """Holds the work of the whole gate against its ceilings. The counts mean nothing if a suite has not run."""
+    def judge_gate(self) -> None:
+        """Applies the rules for the whole gate, unless its build has failed."""
         if len(self._results) < len(self._suites.of_tier("gate")):
             return
         counts = rules.count_work(self._build, [result.output for result in self._results], self._starters)
@@ -104,6 +103,7 @@ class Run:
         print(f"\n{'count':>10} {'ceiling':>10}")
         for name, ceiling in self._suites.ceilings.items():
             print(f"{counts[name]:10} {ceiling:10}  {name}")
+        self._problems += rules.find_unclaimed_tests(self._suites, self._build.ignored_tests)
         self._problems += rules.find_excess(counts, self._suites.ceilings)
 
     def report(self) -> None:

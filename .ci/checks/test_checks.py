@@ -252,13 +252,28 @@ def test_failure_replaces_an_earlier_pass(repository):
     repository.environment["CODE"] = "1"
     repository.run("suite", "second", code=1)
     assert repository.status(code=1) == ["passed", "failed"]
+
+
+def test_failure_stands_until_its_suite_is_named(repository):
+    repository.write("second.sh", '[ -e "$CALLS.failed" ] || { touch "$CALLS.failed"; exit 1; }')
     repository.run("release-check", code=1)
-    assert repository.calls() == ["build", "second"]
+    repository.run("release-check", code=1)
+    assert repository.calls() == []
+    repository.run("suite", "second")
+    assert repository.status(code=0) == ["passed", "passed"]
+
+
+def test_suite_does_not_see_the_edits_of_an_earlier_suite(repository):
+    repository.edit_suites("echo first >>$CALLS", "echo true >second.sh")
+    repository.write("second.sh", "exit 1")
+    repository.run("release-check", code=1)
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_interrupted_release_check_ends_its_suite_and_continues_later(repository, number):
     process, sleeper = repository.start_and_hang()
+    process.send_signal(number)
+    assert any("Interrupted" in line for line in process.stdout)
     process.send_signal(number)
     process.communicate()
     assert process.returncode == 130
@@ -277,10 +292,12 @@ def test_suite_of_a_killed_check_keeps_the_next_check_waiting(repository):
         (repository.tree / ".git/index.lock").touch()
         waiting = repository.start("check")
         assert waiting.stdout.readline().startswith("Another check")
+        repository.edit_suites("echo tests", "echo edited")
     finally:
         os.kill(sleeper, signal.SIGKILL)
     waiting.communicate()
     assert waiting.returncode == 0
+    assert repository.calls() == ["build", "edited"]
 
 
 def test_copy_gets_the_history_that_a_shallow_clone_lacked(repository, tmp_path):
