@@ -77,13 +77,35 @@ impl Epoch {
     pub const FIRST: Self = Self(1);
 
     /// The epochs that new groups skip for each recovery of the members group. The lost majority may have used some of
-    /// them for a group with the same id.
-    const RECOVERY_GAP: u64 = 1_000;
+    /// them for a group with the same id. No group is recovered half as many times.
+    const RECOVERY_GAP: u64 = 1_000_000;
 
-    /// Returns the first epoch of a group that is placed in this epoch of the members group: 1, 1001, 2001 and so on.
+    /// Returns the first epoch of a group that is founded in this epoch of the members group: 1, 1,000,001 and so on.
     #[must_use]
     pub fn founding_in(members_epoch: Self) -> Self {
         Self(Self::FIRST.0 + (members_epoch.0 - Self::FIRST.0) * Self::RECOVERY_GAP)
+    }
+
+    /// Returns the epoch of a child that may exist from before this epoch of the members group: 1, 500,001 and so on.
+    #[must_use]
+    pub fn inherited_in(members_epoch: Self) -> Self {
+        let founding = Self::founding_in(members_epoch);
+        Self(founding.0.saturating_sub(Self::RECOVERY_GAP / 2)).max(Self::FIRST)
+    }
+
+    /// Whether a group in this epoch is a child that may exist from before a recovery of the members group.
+    pub fn is_inherited(self) -> bool {
+        self.0 % Self::RECOVERY_GAP == Self::FIRST.0 + Self::RECOVERY_GAP / 2
+    }
+
+    /// Returns the earliest epoch of the replicas from which a group in this epoch descends. Earlier replicas belong to
+    /// a lost group with the same id.
+    #[must_use]
+    pub fn origin(self) -> Self {
+        match self.0.saturating_sub(Self::FIRST.0) % Self::RECOVERY_GAP {
+            recoveries if recoveries < Self::RECOVERY_GAP / 2 => Self(self.0 - recoveries),
+            _ => Self::FIRST,
+        }
     }
 
     /// Whether a group begins this epoch with its founders, and not with a survivor.

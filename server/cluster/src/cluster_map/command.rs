@@ -82,6 +82,9 @@ pub enum MapCommand {
     /// Like [`RecordPartitionedShards`](Self::RecordPartitionedShards), for splits that were seen in this epoch of the
     /// cluster. The command changes nothing in another epoch.
     RecordShardsIn(Epoch, NonZeroU16, BTreeSet<NodeId>, Partitioning),
+    /// Founds the [unsettled child](super::ClusterMap::unsettled_child), without the absent members. Its parent has not
+    /// decided the split in this epoch of the cluster.
+    FoundChild(Epoch, ShardId, BTreeSet<NodeId>),
 }
 
 /// A request for a node id.

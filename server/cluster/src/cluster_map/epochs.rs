@@ -1,13 +1,20 @@
 //! The epochs by which the map tells the recovered cluster from all that preceded the recovery.
+//!
+//! A recovered map does not know whether the lost majority has completed a further split. So it places each child in an
+//! [inherited](Epoch::is_inherited) epoch, in which no replica runs, and the parent settles the question. If the parent
+//! has decided the split, the map records it, and the child is recovered from its earlier replicas. Otherwise the map
+//! founds the child anew, and the earlier replicas [never count again](Epoch::origin).
+
+use std::collections::BTreeSet;
 
 use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::ShardId;
 
-use super::ClusterMap;
+use super::{ClusterMap, MapReply, Placement};
 use crate::ids::{Epoch, NodeId};
 
 /// The bits of the cluster's epoch that count the recoveries of shards. The epoch of the members group lies above them.
-const SHARD_RECOVERY_BITS: u32 = 32;
+const SHARD_RECOVERY_BITS: u32 = 44;
 
 impl ClusterMap {
     /// The epoch of the whole cluster. It grows with each recovery of any group.
@@ -21,22 +28,56 @@ impl ClusterMap {
     /// The earliest epoch in which a replica of `shard` belongs to this cluster. If the map lacks the shard, that
     /// excludes all replicas from before the last recovery of the members group.
     pub fn shard_epoch(&self, shard: ShardId) -> Epoch {
-        let unplaced = Epoch::founding_in(self.members_group.epoch);
+        let unplaced = Epoch::inherited_in(self.members_group.epoch);
         self.placement(shard).map_or(unplaced, |it| it.epoch)
     }
 
-    /// The epoch in which a new group begins.
-    pub(super) fn founding_epoch(&self) -> Epoch {
+    /// The next child, while its parent has yet to tell whether it has decided the split.
+    pub fn unsettled_child(&self) -> Option<ShardId> {
+        let (child, _) = self.next_child()?;
+        self.shard_epoch(child).is_inherited().then_some(child)
+    }
+
+    /// Whether a child waits for its parent's word, or for its recovery.
+    pub fn has_inherited_child(&self) -> bool {
+        self.shards.iter().any(|it| it.epoch.is_inherited())
+    }
+
+    /// The placement of a shard that may be recovered.
+    pub fn recoverable_placement(&self, shard: ShardId) -> Option<&Placement> {
+        self.placement(shard)
+            .filter(|_| self.unsettled_child() != Some(shard))
+    }
+
+    /// Founds the unsettled child, whose parent was undecided in this `epoch` of the cluster.
+    pub(super) fn found_child(
+        &mut self,
+        epoch: Epoch,
+        child: ShardId,
+        absent: &BTreeSet<NodeId>,
+    ) -> MapReply {
+        if epoch != self.cluster_epoch() || self.unsettled_child() != Some(child) {
+            return MapReply::Invalid;
+        }
+        let placement = &mut self.shards[usize::from(child.0)];
+        placement.epoch = Epoch::founding_in(self.members_group.epoch);
+        self.choose_founders(child, absent);
+        self.version += 1;
+        MapReply::Ack
+    }
+
+    /// The epoch in which the map places a child.
+    pub(super) fn child_epoch(&self) -> Epoch {
         if self.protocol < CLUSTER_EPOCHS {
             return Epoch::FIRST;
         }
-        Epoch::founding_in(self.members_group.epoch)
+        Epoch::inherited_in(self.members_group.epoch)
     }
 
-    /// Lets the group of the next child begin again after a recovery of the members group. The lost majority may have
+    /// Unsettles the next child after a recovery of the members group. The lost majority may have
     /// completed the child, and split it further.
-    pub(super) fn refound_next_child(&mut self) {
-        let epoch = self.founding_epoch();
+    pub(super) fn unsettle_next_child(&mut self) {
+        let epoch = self.child_epoch();
         let child = self.next_child().map(|(child, _)| usize::from(child.0));
         if let Some(placement) = child.and_then(|child| self.shards.get_mut(child))
             && placement.epoch < epoch

@@ -521,7 +521,7 @@ impl ClusterMap {
     pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
         (self.members_group.epoch, self.members_group.survivor) = (epoch, survivor);
         self.last_node_id = NodeId(self.last_node_id.0 + RECOVERY_NODE_ID_GAP);
-        self.refound_next_child();
+        self.unsettle_next_child();
         self.version += 1;
     }
 
@@ -615,6 +615,9 @@ impl StateMachine for ClusterMap {
             MapCommand::ReshardPartitioned(target, absent, patterns) => {
                 self.reshard_partitioned(*target, absent, patterns)
             }
+            MapCommand::FoundChild(epoch, child, absent) => {
+                self.found_child(*epoch, *child, absent)
+            }
             MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
                 MapReply::Invalid
             }
@@ -636,6 +639,7 @@ impl StateMachine for ClusterMap {
         match command {
             MapCommand::RaiseProtocol { members, .. }
             | MapCommand::ReshardWithout(_, members)
+            | MapCommand::FoundChild(_, _, members)
             | MapCommand::RecordShardsWithout(_, members) => {
                 COMMAND_BYTES + size_of::<NodeId>() * members.len()
             }

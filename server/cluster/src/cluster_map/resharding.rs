@@ -157,6 +157,13 @@ impl ClusterMap {
         MapReply::Ack
     }
 
+    pub(super) fn choose_founders(&mut self, child: ShardId, absent: &BTreeSet<NodeId>) {
+        let founders = self.founders_of(child, absent);
+        if let Some(resharding) = &mut self.resharding {
+            resharding.founders = founders;
+        }
+    }
+
     fn founders_of(&self, child: ShardId, absent: &BTreeSet<NodeId>) -> BTreeMap<NodeId, String> {
         let desired = self.voter_addresses(child).into_iter();
         let desired: BTreeMap<_, _> = desired.map(|voter| (voter.node, voter.addr)).collect();
@@ -194,7 +201,7 @@ impl ClusterMap {
         let groups = usize::from(count.get()) + usize::from(count < target);
         if self.shards.len() < groups {
             let unplaced = Placement {
-                epoch: self.founding_epoch(),
+                epoch: self.child_epoch(),
                 voters: BTreeSet::new(),
                 leader: NodeId::NONE,
                 survivor: NodeId::NONE,

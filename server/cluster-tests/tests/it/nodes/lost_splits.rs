@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_cluster::{ids::Epoch, node::ExitReason};
+use trandb_cluster::{
+    ids::Epoch,
+    node::{AdminError, ExitReason},
+};
 use trandb_common::Partitioning;
 use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS, ProtocolVersion};
 use trandb_engine::{ListQuery, ShardId};
@@ -164,6 +167,26 @@ async fn removed_nodes_with_lost_children_end() {
         .await;
         assert_filled(&cluster, &[SURVIVOR], "new").await;
     }
+}
+
+/// The recovery restarts the map, and stops because the survivor has no replica of the parent.
+#[tokio::test(start_paused = true)]
+async fn split_resumes_by_itself_when_its_nodes_are_back() {
+    let cluster = Cluster::new(4).run().await;
+    let (holders, others): (Vec<_>, Vec<_>) =
+        (0..4).partition(|at| cluster.member(0, *at).holds == 1);
+    let survivor = others[0];
+    cluster.network.isolate(&[survivor]);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.reshard(holders[0], 4).await, Ok(()));
+    cluster.await_shards(&holders, 4).await;
+    fill(&cluster, holders[0], "kept").await;
+    let recovered = cluster.recover(survivor, &holders).await;
+    assert_eq!(recovered, Err(AdminError::WouldStartEmpty(vec![SHARD])));
+    cluster.network.heal();
+    cluster.await_shards(&[survivor], 4).await;
+    cluster.settle().await;
+    assert_filled(&cluster, &[survivor], "kept").await;
 }
 
 /// The survivor's map is from before the resharding, or from its beginning.

@@ -208,7 +208,7 @@ impl Admin {
 
     /// Finds the members that do not respond now; the failure detector knows of a death only seconds later. Returns
     /// `None` if there are none, or if this node cannot tell the map of them.
-    async fn absent_members(&self) -> Option<BTreeSet<NodeId>> {
+    pub(in crate::node) async fn absent_members(&self) -> Option<BTreeSet<NodeId>> {
         if self.groups.map(ClusterMap::protocol) < OBSTACLES
             || !self.groups.members_group().is_leader()
         {

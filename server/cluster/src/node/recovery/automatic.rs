@@ -7,7 +7,7 @@ use super::{
     summaries::{collect_summaries, summaries_of_group},
 };
 use crate::{
-    cluster_map::{MapCommand, MapReply},
+    cluster_map::{ClusterMap, MapCommand, MapReply},
     ids::GroupId,
     node::{
         config::RecoveryMode, lifecycle::Lifecycle, names::group_list, replicas::groups::Groups,
@@ -29,11 +29,11 @@ pub(in crate::node) struct AutomaticRecovery {
 impl AutomaticRecovery {
     pub(in crate::node) async fn run(self) {
         let may_abstain = self.groups.members_group().store().is_some();
-        if self.mode == RecoveryMode::Manual && !may_abstain {
-            return;
-        }
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            if self.groups.members_group().is_leader() {
+            let may_recover = self.mode != RecoveryMode::Manual
+                || may_abstain
+                || self.groups.map(ClusterMap::has_inherited_child);
+            if may_recover && self.groups.members_group().is_leader() {
                 self.recover_shards().await;
             }
         }
@@ -45,7 +45,12 @@ impl AutomaticRecovery {
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
             let planned = self.groups.map(|map| {
-                plan_automatic_recovery(self.mode, map, map.placement(shard)?, &summaries)
+                plan_automatic_recovery(
+                    self.mode,
+                    map,
+                    map.recoverable_placement(shard)?,
+                    &summaries,
+                )
             });
             let Some((epoch, survivor)) = planned else {
                 continue;

@@ -142,7 +142,7 @@ impl EpochFollower {
         let fence = slot.fence().await;
         let old = slot.replica();
         let new = match old {
-            Some(old) if old.has_log() => {
+            Some(old) if old.has_log() && old.epoch() >= epoch.origin() => {
                 let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
                 factory
                     .restart_as_sole_voter(&old, epoch, addr, &factory.plan.config)

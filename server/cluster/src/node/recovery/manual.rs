@@ -100,6 +100,7 @@ pub(in crate::node) async fn recover(
         }
         sleep(POLL_INTERVAL).await;
     }
+    recovery.recover_inherited_children().await?;
     Ok(recovery.recovered)
 }
 
@@ -192,6 +193,25 @@ impl ManualRecovery<'_> {
         }
     }
 
+    /// Recovers the children whose splits only the recovered shards have told. Each may tell of further splits.
+    async fn recover_inherited_children(&mut self) -> Result<(), AdminError> {
+        while Instant::now() < self.deadline {
+            self.wait_for_recorded_splits().await;
+            if !self.groups.map(ClusterMap::has_inherited_child) {
+                break;
+            }
+            let summaries = collect_summaries(self.groups, self.peers).await;
+            for (shard, _) in self.groups.shards() {
+                if self.groups.map(|map| map.shard_epoch(shard).is_inherited()) {
+                    let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
+                    self.recover_shard(shard, &summaries).await?;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
         let summaries = collect_summaries(self.groups, self.peers).await;
@@ -215,9 +235,11 @@ impl ManualRecovery<'_> {
         shard: ShardId,
         summaries: &BTreeMap<NodeId, &ReplicaSummary>,
     ) -> Result<(), AdminError> {
-        let placement = self.groups.map(|map| map.placement(shard).cloned());
+        let placement = self
+            .groups
+            .map(|map| map.recoverable_placement(shard).cloned());
         let Some(placement) = placement else {
-            // The map has lost the group of a child, and will place it again if it has any keys.
+            // The map has lost or not settled the group of a child, and will record it if it has any keys.
             return Ok(());
         };
         let survivors = find_survivors(&placement, summaries);

@@ -21,7 +21,8 @@
 //! operator.
 //!
 //! A shard also loses its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then
-//! recovered in every mode, once all nodes answer: no missing replica can hold more.
+//! recovered in every mode, once all nodes answer: no missing replica can hold more. The same holds for a child whose
+//! split a recovered map has recorded again.
 //!
 //! # The cluster's epoch
 //!

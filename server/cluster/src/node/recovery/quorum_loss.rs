@@ -53,7 +53,7 @@ pub(super) fn find_survivors<'a>(
     });
     let with_data = summaries
         .iter()
-        .filter(|(_, replica)| replica.last.is_some());
+        .filter(|(_, replica)| replica.last.is_some() && replica.epoch >= placement.epoch.origin());
     let most_complete = with_data
         .max_by_key(|(node, replica)| (replica.epoch, replica.last, replica.is_leader, **node));
     let Some((node, most_complete)) = most_complete else {
@@ -175,6 +175,7 @@ pub(super) fn plan_automatic_recovery(
     let survivors = find_survivors(placement, summaries);
     let is_allowed = match mode {
         _ if is_blocked_by_abstentions(&survivors, summaries) => true,
+        _ if placement.epoch.is_inherited() => survivors != Survivors::NoData,
         RecoveryMode::Manual => false,
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
@@ -493,5 +494,34 @@ mod tests {
         let survivors = Survivors::MostComplete(NodeId(1), &survivor);
         let missing = find_unaccounted(&survivors, &initial_map(), &summaries, &ids([2, 3]));
         assert_eq!(missing, Some(NodeId(9)));
+    }
+
+    #[test]
+    fn only_an_inherited_child_continues_from_a_replica_of_before_the_recovery() {
+        let earlier = ReplicaSummary {
+            epoch: Epoch(3),
+            last: Some(LogPosition::default()),
+            leader: None,
+            is_leader: false,
+            created: LogPosition::default(),
+            voters: Vec::new(),
+            abstains: false,
+        };
+        let has_data = |epoch| {
+            let placement = Placement {
+                epoch,
+                voters: BTreeSet::new(),
+                leader: NodeId::NONE,
+                survivor: NodeId::NONE,
+            };
+            find_survivors(&placement, &[(NodeId(1), &earlier)].into()) != Survivors::NoData
+        };
+        for members_epoch in [Epoch(2), Epoch(3)] {
+            let inherited = Epoch::inherited_in(members_epoch);
+            assert!(has_data(inherited) && has_data(inherited.next()));
+            let founded = Epoch::founding_in(members_epoch);
+            assert!(!has_data(founded) && !has_data(founded.next()));
+        }
+        assert!(has_data(Epoch(2_000)), "an often recovered shard");
     }
 }

@@ -4,7 +4,7 @@
 //! comes late gets its replica, with that membership, at the first message of another one.
 //!
 //! After a recovery of the members group the child begins in a later epoch, and replaces the outdated replicas of an
-//! earlier child. The parent must first confirm that it has not given its keys to that earlier child.
+//! earlier child. The map gives it that epoch once the parent confirms that it has not given its keys to the earlier child.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,7 @@ use trandb_engine::ShardId;
 
 use super::{POLL_INTERVAL, Resharder};
 use crate::{
+    cluster_map::{ClusterMap, MapCommand},
     group::{Group as _, ReplicaId},
     ids::{Epoch, NodeId},
     node::replicas::replica::delete_replica,
@@ -21,6 +22,7 @@ impl Resharder {
     pub(super) async fn found_children(&self) {
         while self.next_round(POLL_INTERVAL).await {
             self.delete_lost_children().await;
+            self.settle_next_child().await;
             let next = self.groups.map(|map| {
                 let (child, founders) = map.next_child()?;
                 let epoch = map.shard_epoch(child);
@@ -33,11 +35,26 @@ impl Resharder {
         }
     }
 
+    /// Asks the parent of an unsettled child, if this node leads the members group. A decided split then gets recorded
+    /// like any other that this node learns of.
+    async fn settle_next_child(&self) {
+        let epoch = self.groups.map(ClusterMap::cluster_epoch);
+        if let Some(child) = self.groups.map(ClusterMap::unsettled_child)
+            && self.groups.members_group().is_leader()
+            && self.is_undecided(child).await
+        {
+            let absent = self.admin.absent_members().await.unwrap_or_default();
+            let found = MapCommand::FoundChild(epoch, child, absent);
+            // After an error the next round tries again.
+            let _ = self.groups.propose_map_change(found).await;
+        }
+    }
+
     async fn found(&self, child: ShardId, epoch: Epoch, founders: BTreeMap<NodeId, String>) {
         let (Some(slot), id) = (self.groups.slot(child), ReplicaId::first(self.groups.node)) else {
             return;
         };
-        if slot.is_unused_in(epoch) && (epoch == Epoch::FIRST || self.is_undecided(child).await) {
+        if slot.is_unused_in(epoch) {
             let fence = slot.fence().await;
             if slot.is_unused_in(epoch) && !self.admin.local_shards.lifecycle.is_stopping() {
                 if let Some(outdated) = slot.replica() {
