@@ -28,10 +28,10 @@ const TIMEOUT_PER_SEED: Duration = Duration::from_millis(200);
 /// Timeout of a test in the simulated network, where a run takes about a second.
 const SIMULATED_NETWORK_TIMEOUT: Duration = Duration::from_mins(6);
 
-/// The limits of each process: no core file, 4 GiB of memory, files of 2 GiB, and `$0` seconds of CPU,
+/// The limits of each process: no core file, 8 GiB of memory, files of 2 GiB, and `$0` seconds of CPU,
 /// which end an endless loop even if this program has been killed.
 const WITHIN_LIMITS: &str =
-    r#"ulimit -S -c 0; ulimit -S -d 4194304; ulimit -S -f 4194304; ulimit -S -t "$0"; exec "$@""#;
+    r#"ulimit -S -c 0; ulimit -S -d 8388608; ulimit -S -f 4194304; ulimit -S -t "$0"; exec "$@""#;
 
 /// How much of the end of a test's output is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;

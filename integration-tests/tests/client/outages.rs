@@ -299,6 +299,23 @@ async fn abort_is_final_or_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn repeated_close_ends_a_snapshot_in_every_shard() {
+    for shard in 0..SHARDS.get() {
+        let server = Server::start().await;
+        let snapshot = server.client.snapshot("", Duration::from_mins(5)).await;
+        let snapshot = snapshot.expect("no outage");
+        server.plan().failing = Some(ShardId(shard));
+        snapshot.close().await.expect_err("no answer");
+        *server.plan() = Plan::default();
+        snapshot.close().await.expect("no outage");
+        for key in KEYS {
+            let read = snapshot.get(key).await;
+            assert!(read.is_err(), "shard {shard} was down: {key} is {read:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn watch_reports_a_long_outage_and_misses_nothing() {
     for (seconds, is_reported) in [(2, false), (5, true)] {
         let server = Server::start().await;
