@@ -199,7 +199,7 @@ _release-image COMMIT: (_release-server COMMIT)
     cd {{ previous }}/source && docker build --target prebuilt -t trandb:{{ COMMIT }} -f docker/Dockerfile .
 
 # Builds the static server of the release at COMMIT, unless it exists
-_release-server COMMIT:
+_release-server COMMIT=last_release:
     #!/usr/bin/env bash
     set -euo pipefail
     [ ! -x {{ previous }}/trandb-server-{{ COMMIT }} ] || exit 0

@@ -16,10 +16,13 @@ from suites import BUILD, Suite, Suites
 SLOWEST_TESTS_SHOWN = 20
 
 FOREIGN_VARIABLES = re.compile(
-    r"TRANDB_(?!HISTORIES$)|PROPTEST_|INSTA_|PYTEST_|NODE_OPTIONS$|GIT_|.*RUSTFLAGS$"
+    r"TRANDB_(?!HISTORIES$)|PROPTEST_|INSTA_|PYTEST_|NODE_OPTIONS$|GIT_|SOURCE_COMMIT$|.*RUSTFLAGS$"
     r"|CARGO_(TARGET_DIR$|BUILD_(TARGET|BUILD)_DIR$|PROFILE_)"
 )
 """Variables that would change the seeds, the tests, the build or the repository of a check."""
+
+PLACEHOLDER_COMMIT = "0000000"
+"""The commit that the release check's programs name. With the true one, each edit would link them again for minutes."""
 
 
 def run_rustc(*arguments: str) -> str:
@@ -59,21 +62,31 @@ class Run:
         jobs: list[Job] = []
         try:
             for suite in suites:
+                if suite.waits:
+                    self._finish_background(jobs)
                 self._cache.write(files)
                 jobs.append(self._start(suite))
                 if not suite.background and not self._finish(jobs[-1], jobs) and suite.name == BUILD:
                     return
-            for job in jobs:
-                if job.suite.background:
-                    self._finish(job, jobs)
+            self._finish_background(jobs)
         finally:
             for job in jobs:
                 job.stop()
 
     def _start(self, suite: Suite) -> Job:
-        seed = {} if suite.tier == "gate" else {"CHECK_SEED": str(self._records.seed(suite))}
+        environment = dict(self._environment)
+        if suite.tier != "gate":
+            environment["CHECK_SEED"] = str(self._records.seed(suite))
+        if suite.tier == "release":
+            environment["SOURCE_COMMIT"] = PLACEHOLDER_COMMIT
         log = self._cache.logs / f"{suite.name}.log"
-        return Job(suite, self._cache.tree, log, self._environment | seed, self._lock)
+        return Job(suite, self._cache.tree, log, environment, self._lock)
+
+    def _finish_background(self, jobs: list[Job]) -> None:
+        judged = [result.suite for result in self._results]
+        for job in jobs:
+            if job.suite not in judged:
+                self._finish(job, jobs)
 
     def _finish(self, job: Job, others: list[Job]) -> bool:
         """Waits for a job, and judges it. Returns whether it has passed."""

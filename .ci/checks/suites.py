@@ -26,6 +26,7 @@ class Suite:
     unread: list[str] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     background: bool = False
+    waits: bool = False
 
     @property
     def command(self) -> str:

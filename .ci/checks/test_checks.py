@@ -263,6 +263,22 @@ def test_failure_stands_until_its_suite_is_named(repository):
     assert repository.status(code=0) == ["passed", "passed"]
 
 
+def test_suite_can_wait_for_the_background(repository):
+    suites = SUITES.replace("echo first >>$CALLS", "sleep 0.5; echo first >>$CALLS")
+    suites = suites.replace('ignored = ["slow"]', 'ignored = ["slow"]\nbackground = true') + "waits = true\n"
+    repository.write(".ci/suites.toml", suites)
+    output = repository.run("release-check")
+    assert repository.calls() == ["build", "first", "second"]
+    assert output.count("=== first: passed") == 1
+
+
+def test_only_the_release_check_hides_the_commit(repository):
+    repository.environment["SOURCE_COMMIT"] = "1234567"
+    repository.write("tests.sh", 'test -z "$SOURCE_COMMIT"')
+    repository.write("second.sh", 'test "$SOURCE_COMMIT" = 0000000')
+    repository.run("suite", "tests", "second")
+
+
 def test_suite_does_not_see_the_edits_of_an_earlier_suite(repository):
     repository.edit_suites("echo first >>$CALLS", "echo true >second.sh")
     repository.write("second.sh", "exit 1")

@@ -25,8 +25,8 @@ fn find_commit() -> Option<String> {
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     abbreviate(ARCHIVED_COMMIT)
         .or_else(packaged_commit)
-        .or_else(checked_out_commit)
         .or_else(|| abbreviate(&env::var("SOURCE_COMMIT").ok()?))
+        .or_else(checked_out_commit)
         .or_else(docker_context_commit)
 }
 
