@@ -1,7 +1,8 @@
 //! Copies all keys of the source into the target.
 //!
 //! A copy deletes and overwrites keys of the target. It needs no confirmation if those keys were copied from this
-//! source, and the source has lost nothing since. Otherwise it needs a confirmation code.
+//! source, and the source has lost nothing since. Otherwise it needs a confirmation code. So does a `--start-over` that
+//! would delete a key of a complete copy: the source may have deleted that key, or a client may have written it there.
 //!
 //! The code covers the version of each key of the target, so it confirms only the data that it was printed for. An
 //! expiry changes the code too. The greatest version cannot stand for the keys that expire, because each shard counts
@@ -62,13 +63,20 @@ impl Survey {
     }
 
     /// The reason why the keys of `target` may exist nowhere else.
-    fn risk(&self, target: &Target<'_>, prefix: &str, source: &Database) -> Option<&'static str> {
+    fn risk(
+        &self,
+        target: &Target<'_>,
+        prefix: &str,
+        source: &Database,
+        starts_over: bool,
+    ) -> Option<&'static str> {
         let is_own = |state: &&MirrorState| {
             state.prefix == prefix
                 && state.promoted_through.is_none()
                 && target.fate() != Fate::Replaced
         };
         let own = target.state.as_ref().filter(is_own);
+        let is_complete = own.is_some_and(|state| state.cursor.is_some());
         match own.map(|state| source.fate_since_copy(&state.source)) {
             None if target.was_promoted(prefix, source) => Some("the target was promoted"),
             _ if self.deleted + self.overwritten == 0 => None,
@@ -82,6 +90,9 @@ impl Survey {
             }
             Some(_) if self.is_source_being_restored => Some("the source is being restored"),
             Some(_) if !self.has_source_keys => Some("the source is empty"),
+            Some(_) if starts_over && is_complete && self.deleted > 0 => {
+                Some("clients may have written the keys that the source lacks")
+            }
             // A state or a source of an earlier release.
             Some(Fate::Unknown) if self.deleted > self.overwritten => {
                 Some("the source lacks most of them")
@@ -176,11 +187,11 @@ impl Mirror {
         target: &Target<'_>,
         source: &Database,
     ) -> Result<(), MirrorError> {
-        let Some(why) = survey.risk(target, &self.prefix, source) else {
+        let start_over = self.memory().start_over.clone();
+        let Some(why) = survey.risk(target, &self.prefix, source, start_over.is_some()) else {
             return Ok(());
         };
         let code = survey.code(source, target);
-        let start_over = self.memory().start_over.clone();
         let given = start_over.and_then(|it| it.confirmation);
         if given.as_ref() == Some(&code) {
             return Ok(());

@@ -49,7 +49,10 @@ async fn lag_fails_only_the_promotion_and_a_difference_also_the_status() {
     for other in ["", "--prefix p/a", "--prefix p --start-over"] {
         mirror(&source, &target, other, 4).await;
     }
-    let printed = mirror(&source, &target, "--prefix p/ --start-over", 143).await;
+    let refusal = mirror(&source, &target, "--prefix p/ --start-over", 4).await;
+    let (_, code) = refusal.split_once("--confirm ").expect(&refusal);
+    let options = format!("--prefix p/ --start-over --confirm {}", &code[..8]);
+    let printed = mirror(&source, &target, &options, 143).await;
     let counts = "overwrites 2 keys, and deletes 1 key ";
     assert!(printed.contains(counts), "{printed}");
     target.ok(&compared("promote"));

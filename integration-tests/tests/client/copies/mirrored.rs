@@ -109,7 +109,19 @@ impl Mirrored {
 
     /// Checks that the target has caught up, or that it has kept its keys for a good reason.
     pub(super) async fn check(&mut self, source: &Source) {
-        let refusal = self.settle(&source.site).await;
+        let mut refusal = self.settle(&source.site).await;
+        // The source has deleted keys, and the operator knows that no client has written them to the target.
+        if let (
+            None,
+            Some(flags),
+            Some(MirrorError::Unconfirmed {
+                code, deleted: 1.., ..
+            }),
+        ) = (&self.last_copy, &mut self.start_over, &refusal)
+        {
+            flags.confirmation = Some(code.clone());
+            refusal = self.settle(&source.site).await;
+        }
         self.check_moment(source).await;
         match (&self.last_copy, refusal) {
             (Some(kept), refusal) => {
@@ -146,6 +158,7 @@ impl Mirrored {
     /// Restarts the mirror with `--start-over`. If that is refused, the operator `confirms` it or leaves it so.
     pub(super) async fn start_over(&mut self, source: &Source, confirms: bool) {
         self.kill().await;
+        self.check_keeps_key_of_a_client(source).await;
         self.start_over.get_or_insert_default();
         if let Some(MirrorError::Unconfirmed { code, .. }) = self.settle(&source.site).await
             && self.last_copy.is_some()
@@ -156,6 +169,21 @@ impl Mirrored {
             (self.start_over, self.last_copy) = (Some(StartOver { confirmation }), None);
             self.seen.add("confirmed start over");
         }
+    }
+
+    /// Checks that `--start-over` deletes no key unasked that a client has written to a complete mirror.
+    async fn check_keeps_key_of_a_client(&self, source: &Source) {
+        let client = self.target.client();
+        if MirrorState::check(&client).await.is_err() {
+            return;
+        }
+        client.put("intruder", "v").await.expect("written");
+        let flags = Some(StartOver::default());
+        let mirror = Mirror::new(source.site.client(), client.clone(), String::new(), flags);
+        let ended = mirror.run(&|_| {}, sleep(Duration::from_secs(2))).await;
+        let kept = client.get("intruder").await.expect("read");
+        assert!(kept.is_some(), "a client's key is lost: {ended:?}");
+        client.delete("intruder").await.expect("deleted");
     }
 
     /// Checks that `code` is refused while the target has a newer key, in any shard and with a time to live.

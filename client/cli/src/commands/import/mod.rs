@@ -96,7 +96,7 @@ pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Fa
 }
 
 /// Whether a record is the state of a mirror or the record of a restore. Both describe the database that was exported.
-/// The state would make this database pass for that mirror, whose keys `mirror --start-over` may delete unasked.
+/// The state would make this database pass for that mirror, whose keys `mirror --start-over` may overwrite unasked.
 fn describes_its_database(record: &Result<NumberedRecord, Failure>) -> bool {
     record
         .as_ref()
