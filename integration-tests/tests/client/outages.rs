@@ -305,7 +305,10 @@ async fn repeated_close_ends_a_snapshot_in_every_shard() {
         let snapshot = server.client.snapshot("", Duration::from_mins(5)).await;
         let snapshot = snapshot.expect("no outage");
         server.plan().failing = Some(ShardId(shard));
-        snapshot.close().await.expect_err("no answer");
+        for _ in 0..2 {
+            let closed = snapshot.close().await;
+            closed.expect_err("a shard still has the snapshot");
+        }
         *server.plan() = Plan::default();
         snapshot.close().await.expect("no outage");
         for key in KEYS {

@@ -160,9 +160,9 @@ async fn full_memory_allows_each_write_of_the_same_size() {
 /// The locks of the session's keys in one shard exceed the reserve.
 #[tokio::test]
 async fn full_memory_allows_the_end_of_a_large_session() {
-    let server = InProcessServer::new(&["--memory-limit", "16MiB", "--shards", "2"]);
+    let server = InProcessServer::new(&["--memory-limit", "32MiB", "--shards", "2"]);
     let session = open_session(&server).await;
-    for batch in 0..19 {
+    for batch in 0..50 {
         let put = |number| {
             let key = format!("s{batch:02}{number:0>1000}");
             json!({ "op": "put", "key": key, "text": "", "session": session })

@@ -347,6 +347,21 @@ fn snapshot_waits_for_the_end_of_a_freeze() {
     assert_eq!(pair.0[0].apply(&lock), Reply::Ack);
 }
 
+/// Between two pages a writer appends more keys than a page holds.
+#[test]
+fn scan_outruns_a_writer_of_ascending_keys() {
+    let (mut pair, large) = (Pair::new(), "v".repeat(100_000));
+    pair.begin(RUN);
+    let parent = &mut pair.0[0];
+    let has_scanned_all = (0..3).any(|page| {
+        for number in 40 * page..40 * (page + 1) {
+            let _ = parent.apply(&write(put(&key(number), &large)));
+        }
+        !parent.next_split_page(RUN).expect("a page").is_of_scan()
+    });
+    assert!(has_scanned_all);
+}
+
 #[test]
 fn run_that_has_lost_its_freeze_or_its_turn_decides_nothing() {
     let mut pair = Pair::new();

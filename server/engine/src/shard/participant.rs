@@ -464,6 +464,20 @@ mod tests {
     }
 
     #[test]
+    fn one_deletion_may_exceed_the_reserved_memory() {
+        let deletion = |attempt: u128| {
+            let delete = |number| Mutation::Delete {
+                key: key(&format!("{attempt}{number:0>1000}")),
+            };
+            prepare(attempt, writes((0..2_500).map(delete).collect()))
+        };
+        let mut shard = Shard::new(EPOCH);
+        assert_eq!(shard.growth(&deletion(1)), 0);
+        let _ = shard.apply(&deletion(1));
+        assert!(shard.growth(&deletion(2)) > PREPARED_RESERVE_BYTES);
+    }
+
+    #[test]
     fn attempts_are_in_doubt_from_their_vote() {
         let mut shard = Shard::new(EPOCH);
         let _ = shard.apply(&prepare_at(LogTime(50), 1, writes(vec![put("a", "1")])));
