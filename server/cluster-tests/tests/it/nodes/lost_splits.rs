@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_cluster::{
     ids::Epoch,
@@ -9,7 +10,7 @@ use trandb_cluster::{
 };
 use trandb_common::Partitioning;
 use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS, ProtocolVersion};
-use trandb_engine::{ListQuery, ShardId};
+use trandb_engine::{Condition, ListQuery, ShardId};
 use trandb_storage::Fsync;
 
 use super::{
@@ -187,6 +188,41 @@ async fn split_resumes_by_itself_when_its_nodes_are_back() {
     cluster.await_shards(&[survivor], 4).await;
     cluster.settle().await;
     assert_filled(&cluster, &[survivor], "kept").await;
+}
+
+/// The survivor has the first shard from before its split, and no replica of the second shard.
+#[tokio::test(start_paused = true)]
+async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
+    let cluster = Cluster::new(4).with_shards(2, 3).run().await;
+    let (others, survivors): (Vec<_>, Vec<_>) =
+        (0..4).partition(|at| cluster.node(*at).should_hold(ShardId(1)));
+    let survivor = survivors[0];
+    assert!(cluster.node(survivor).should_hold(SHARD));
+    fill(&cluster, survivor, "old").await;
+    cluster.network.isolate(&[survivor]);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.reshard(others[0], 4).await, Ok(()));
+    cluster.await_shards(&others, 4).await;
+    let recovered = cluster.recover(survivor, &others).await;
+    assert_eq!(
+        recovered,
+        Err(AdminError::WouldStartEmpty(vec![ShardId(1)]))
+    );
+    let database = cluster.database(survivor).await;
+    let written = join_all(names().map(async |name| {
+        let put = database.put(key(&name), value("new"), Condition::default());
+        put.await.is_ok().then_some(name)
+    }))
+    .await;
+
+    cluster.network.heal();
+    cluster.await_shards(&[survivor], 4).await;
+    cluster.settle().await;
+    for name in written.into_iter().flatten() {
+        let found = database.get(&key(&name)).await;
+        let found = found.map(|found| Some(found?.value));
+        assert_eq!(found, Ok(Some(value("new"))), "{name}");
+    }
 }
 
 /// The survivor's map is from before the resharding, or from its beginning.

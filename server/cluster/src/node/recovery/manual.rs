@@ -215,6 +215,7 @@ impl ManualRecovery<'_> {
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
         let summaries = collect_summaries(self.groups, self.peers).await;
+        self.check_no_shard_hides_splits(&summaries)?;
         let mut empty = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
@@ -228,6 +229,30 @@ impl ManualRecovery<'_> {
         } else {
             Err(AdminError::WouldStartEmpty(empty))
         }
+    }
+
+    /// Fails if the map was recovered, and a shard has no replica that answers. That shard may prove splits when its
+    /// nodes return. A parent that was recovered without its own split would then lose the writes to half of its keys.
+    fn check_no_shard_hides_splits(
+        &self,
+        summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+    ) -> Result<(), AdminError> {
+        let map = self.groups.map(Clone::clone);
+        let mut missing = Vec::new();
+        for shard in map.placed_shards() {
+            let summaries = summaries_of_group(summaries, GroupId::of_shard(shard));
+            if let Some(placement) = map.recoverable_placement(shard)
+                && find_survivors(placement, &summaries) == Survivors::NoData
+                && !self.may_start_empty.contains(&shard)
+            {
+                self.check_all_accounted(&Survivors::NoData, &summaries)?;
+                missing.push(shard);
+            }
+        }
+        if missing.is_empty() || self.groups.members_group().epoch() == Epoch::FIRST {
+            return Ok(());
+        }
+        Err(AdminError::WouldStartEmpty(missing))
     }
 
     async fn recover_shard(
