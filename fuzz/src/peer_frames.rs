@@ -2,9 +2,11 @@
 
 use bytes::{Bytes, BytesMut};
 use trandb_cluster::{
+    cluster_map::IncarnationId,
     ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::FRAME_BYTES_MAX,
     peer::frame::{Decoder, Encoder, FrameError, Hello, Message, VERSION},
+    timeline::{TimelineId, TimelinePoint},
     transport::Refusal,
 };
 
@@ -114,6 +116,11 @@ fn decode_message(bytes: &[u8]) -> Option<Message> {
                 cluster: ClusterId(fields.number(128)?),
                 from: NodeId(fields.long()?),
                 to: NodeId(fields.long()?),
+                point: if version == VERSION && !fields.0.is_empty() {
+                    fields.timeline_point()?
+                } else {
+                    TimelinePoint::default()
+                },
             };
             match version {
                 VERSION => Message::Hello(hello),
@@ -161,6 +168,15 @@ impl Fields<'_> {
         let (byte, rest) = self.0.split_first()?;
         self.0 = rest;
         Some(*byte)
+    }
+
+    fn timeline_point(&mut self) -> Option<TimelinePoint> {
+        let timeline = TimelineId {
+            members_epoch: Epoch(self.long()?),
+            survivor: IncarnationId(self.number(128)?),
+        };
+        let epoch = Epoch(self.long()?);
+        Some(TimelinePoint { timeline, epoch })
     }
 
     fn flag(&mut self) -> Option<bool> {
@@ -222,6 +238,7 @@ impl Fields<'_> {
             8 => Refusal::Busy,
             9 => Refusal::ShuttingDown,
             10 => Refusal::DiskFull,
+            11 => Refusal::Diverged,
             _ => return None,
         };
         Some(refusal)

@@ -155,6 +155,7 @@ mod tests {
     use trandb_cluster::{
         ids::{ClusterId, NodeId},
         peer::frame::{Encoder, Hello, VERSION},
+        timeline::TimelinePoint,
     };
 
     use super::*;
@@ -170,6 +171,7 @@ mod tests {
             cluster: ClusterId(1),
             from: NodeId(7),
             to: NodeId(8),
+            point: TimelinePoint::default(),
         }));
         let mut bytes = BytesMut::new();
         while outgoing.remaining() > 0 {

@@ -17,6 +17,7 @@ pub mod node;
 pub mod node_health;
 pub mod peer;
 pub mod replicated;
+pub mod timeline;
 pub mod transport;
 
 pub use trandb_database::{clock, log_space, memory, protocol, task};

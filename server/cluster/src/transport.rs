@@ -126,13 +126,22 @@ pub enum Refusal {
     /// The node has no room for the entries.
     #[error("the node's disk is full")]
     DiskFull,
+    /// The two nodes have [diverged](crate::timeline).
+    #[error(
+        "the nodes were recovered apart from each other, and hold different data: back up the side that you give up, \
+         and restart its nodes with empty data directories"
+    )]
+    Diverged,
 }
 
 impl Refusal {
     /// Whether an operator must fix the configuration. All other refusals are normal while nodes
     /// come, go and move. A node calls itself if its seeds have another name for it.
     pub fn is_misconfiguration(&self) -> bool {
-        matches!(self, Self::WrongVersion { .. } | Self::WrongCluster { .. })
+        matches!(
+            self,
+            Self::WrongVersion { .. } | Self::WrongCluster { .. } | Self::Diverged
+        )
     }
 }
 

@@ -3,9 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use proptest::{collection::vec, prelude::*};
 use trandb_cluster::{
+    cluster_map::IncarnationId,
     ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::FRAME_BYTES_MAX,
     peer::frame::{Decoder, Encoder, FrameError, Hello, Message, VERSION},
+    timeline::{TimelineId, TimelinePoint},
     transport::Refusal,
 };
 
@@ -24,6 +26,7 @@ fn refusal() -> impl Strategy<Value = Refusal> {
         Just(Refusal::Busy),
         Just(Refusal::ShuttingDown),
         Just(Refusal::DiskFull),
+        Just(Refusal::Diverged),
     ]
 }
 
@@ -34,13 +37,29 @@ fn body() -> impl Strategy<Value = Bytes> {
     (length, any::<u8>()).prop_map(|(length, byte)| Bytes::from(vec![byte; length]))
 }
 
+fn timeline_point() -> impl Strategy<Value = TimelinePoint> {
+    let recovered =
+        any::<(u64, u128, u64)>().prop_map(|(members_epoch, survivor, epoch)| TimelinePoint {
+            timeline: TimelineId {
+                members_epoch: Epoch(members_epoch),
+                survivor: IncarnationId(survivor),
+            },
+            epoch: Epoch(epoch),
+        });
+    prop_oneof![Just(TimelinePoint::default()), recovered]
+}
+
 fn message() -> impl Strategy<Value = Message> {
-    let hello = (any::<u128>(), any::<u64>(), any::<u64>()).prop_map(|(cluster, from, to)| Hello {
-        version: VERSION,
-        cluster: ClusterId(cluster),
-        from: NodeId(from),
-        to: NodeId(to),
-    });
+    let hello =
+        (any::<(u128, u64, u64)>(), timeline_point()).prop_map(|((cluster, from, to), point)| {
+            Hello {
+                version: VERSION,
+                cluster: ClusterId(cluster),
+                from: NodeId(from),
+                to: NodeId(to),
+                point,
+            }
+        });
     let request = (any::<(u64, u64, u16, u64, u32)>(), body()).prop_map(
         |((call, to, group, epoch, time_left_ms), body)| Message::Request {
             call,

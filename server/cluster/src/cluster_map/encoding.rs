@@ -7,12 +7,24 @@ use std::num::NonZeroU8;
 
 use super::ClusterMap;
 
-/// Stands in place of the number of replicas, which is never 0. All later fields then follow, whether in use or not.
+/// Stands in place of the number of replicas, which is never 0. All later fields up to the leader zone then
+/// follow, whether in use or not.
 const ALL_FIELDS: u8 = 0;
 
 impl ClusterMap {
     /// Encodes the map.
     pub fn encode(&self) -> Vec<u8> {
+        if !self.timelines.is_empty() {
+            let later = (
+                self.replicas,
+                &self.resharding,
+                &self.partitioning,
+                &self.leader_zone,
+                &self.timelines,
+            );
+            let encoded = postcard::to_stdvec(&(self, &self.departing, ALL_FIELDS, later));
+            return encoded.expect("a map can always be encoded");
+        }
         let Self {
             departing,
             partitioning,
@@ -49,11 +61,17 @@ impl ClusterMap {
             [] => {}
             [ALL_FIELDS, fields @ ..] => {
                 (
-                    map.replicas,
-                    map.resharding,
-                    map.partitioning,
-                    map.leader_zone,
-                ) = postcard::from_bytes(fields)?;
+                    (
+                        map.replicas,
+                        map.resharding,
+                        map.partitioning,
+                        map.leader_zone,
+                    ),
+                    rest,
+                ) = postcard::take_from_bytes(fields)?;
+                if !rest.is_empty() {
+                    map.timelines = postcard::from_bytes(rest)?;
+                }
                 return Ok(map);
             }
             [replicas, later @ ..] => (map.replicas, rest) = (NonZeroU8::new(*replicas), later),

@@ -10,8 +10,11 @@ use std::collections::BTreeSet;
 use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::ShardId;
 
-use super::{ClusterMap, MapReply, Placement};
-use crate::ids::{Epoch, NodeId};
+use super::{ClusterMap, IncarnationId, MapReply, Placement};
+use crate::{
+    ids::{Epoch, NodeId},
+    timeline::{History, TimelineId},
+};
 
 /// The bits of the cluster's epoch that count the recoveries of shards. The epoch of the members group lies above them.
 const SHARD_RECOVERY_BITS: u32 = 44;
@@ -23,6 +26,29 @@ impl ClusterMap {
         let of_shards: u64 = recovered.map(|placement| placement.epoch.0).sum();
         let of_members = self.members_group.epoch.0 - Epoch::FIRST.0;
         Epoch(Epoch::FIRST.0 + (of_members << SHARD_RECOVERY_BITS) + of_shards)
+    }
+
+    /// The recoveries that have led to this map. It is empty before [version 13](CLUSTER_EPOCHS), whose nodes could not
+    /// read it.
+    pub fn history(&self) -> History {
+        let epoch = self.cluster_epoch();
+        if self.protocol < CLUSTER_EPOCHS || epoch == Epoch::FIRST {
+            return History::default();
+        }
+        self.timelines.history(epoch)
+    }
+
+    /// Ends the present timeline, before the members group enters `members_epoch`.
+    pub(super) fn begin_timeline(&mut self, members_epoch: Epoch, survivor: NodeId) {
+        if self.protocol >= CLUSTER_EPOCHS {
+            // The map has forgotten the incarnation of a removed node.
+            let incarnation = self.member(survivor).map(|member| member.incarnation);
+            let next = TimelineId {
+                members_epoch,
+                survivor: incarnation.unwrap_or(IncarnationId(survivor.0.into())),
+            };
+            self.timelines.begin(self.cluster_epoch(), next);
+        }
     }
 
     /// The earliest epoch in which a replica of `shard` belongs to this cluster. If the map lacks the shard, that

@@ -60,6 +60,7 @@ use crate::{
     group::{StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
+    timeline::Timelines,
     transport::Address,
 };
 
@@ -184,6 +185,9 @@ pub struct ClusterMap {
     /// The zone whose members should lead; empty for none. Not in the encoding of earlier versions either.
     #[serde(skip)]
     leader_zone: String,
+    /// Not in the encoding of earlier versions either.
+    #[serde(skip)]
+    timelines: Timelines,
 }
 
 impl ClusterMap {
@@ -221,6 +225,7 @@ impl ClusterMap {
             resharding: None,
             partitioning: Partitioning::NONE,
             leader_zone: String::new(),
+            timelines: Timelines::default(),
         };
         map.place_groups();
         map
@@ -519,6 +524,7 @@ impl ClusterMap {
     /// Starts an epoch of the members group after the loss of its quorum, from the replica of
     /// `survivor`.
     pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
+        self.begin_timeline(epoch, survivor);
         (self.members_group.epoch, self.members_group.survivor) = (epoch, survivor);
         self.last_node_id = NodeId(self.last_node_id.0 + RECOVERY_NODE_ID_GAP);
         self.unsettle_next_child();

@@ -305,11 +305,10 @@ impl MemberBuilder {
             }
             shards.push(ReplicaSlot::with(replica));
         }
-        let addresses = Arc::clone(self.peers.addresses());
         Ok(Groups::new(
             node,
             self.config.info.clone(),
-            addresses,
+            &self.peers,
             members_group,
             shards,
             Arc::clone(&factory.layout),

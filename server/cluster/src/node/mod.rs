@@ -211,6 +211,9 @@ impl Node {
             ),
             _ => Vec::new(),
         };
+        if let Some(groups) = &groups {
+            identity.advance_history(groups.history());
+        }
         let mut bootstrapper = Bootstrapper::new(
             IncarnationId((config.random)()),
             config.info.clone(),

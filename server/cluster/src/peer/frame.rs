@@ -30,6 +30,7 @@ use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use crate::{
     ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::FRAME_BYTES_MAX,
+    timeline::TimelinePoint,
     transport::Refusal,
 };
 
@@ -112,6 +113,9 @@ pub struct Hello {
     pub from: NodeId,
     /// The requested receiver; [`NodeId::NONE`] for any node.
     pub to: NodeId,
+    /// The latest recovery that the sender knows. It is the frame's body, which is empty if there is no recovery.
+    #[serde(skip)]
+    pub point: TimelinePoint,
 }
 
 impl Hello {
@@ -122,6 +126,7 @@ impl Hello {
             cluster: ClusterId::NONE,
             from: NodeId::NONE,
             to: NodeId::NONE,
+            point: TimelinePoint::default(),
         }
     }
 }
@@ -340,6 +345,12 @@ fn build_message(
             body: body(),
         },
         Header::Response { call } => Message::Response { call, body: body() },
+        Header::Hello(hello) if hello.version == VERSION && body_bytes > 0 => {
+            match postcard::take_from_bytes(&body()) {
+                Ok((point, [])) => Message::Hello(Hello { point, ..hello }),
+                _ => return Err(FrameError::Malformed),
+            }
+        }
         // No other message has a body, and fragments cannot be nested.
         _ if body_bytes > 0 => return Err(FrameError::Malformed),
         Header::Fragment { .. } => return Err(FrameError::Malformed),
@@ -376,6 +387,9 @@ impl Message {
                 (header, body)
             }
             Self::Response { call, body } => (Header::Response { call }, body),
+            Self::Hello(hello) if hello.point.has_recovery() => {
+                (Header::Hello(hello), crate::codec::encode(&hello.point))
+            }
             Self::Hello(hello) => (Header::Hello(hello), Bytes::new()),
             Self::IncompatibleHello { version } => {
                 (Header::Hello(Hello::incompatible(version)), Bytes::new())
@@ -416,6 +430,7 @@ mod tests {
             cluster: ClusterId(u128::MAX),
             from: NodeId(u64::MAX),
             to: NodeId(u64::MAX),
+            point: TimelinePoint::default(),
         });
         for message in [request, hello] {
             assert!(Encoder::new(message).remaining() <= HEADER_BYTES_MAX);

@@ -10,14 +10,17 @@
 //! address. It has lost the predecessor's data, so its acknowledgements and votes would be false.
 //! Every request names its node again and is checked again.
 //!
+//! Each side also refuses a peer that has [diverged](crate::timeline) from it.
+//!
 //! The handshake authenticates no node: a peer that knows the cluster's id can claim to be any other node.
 //! Mutual TLS or a private network must keep strangers away.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use super::frame::{Hello, VERSION};
 use crate::{
     ids::{ClusterId, GroupId, NodeId},
+    timeline::{History, TimelinePoint},
     transport::Refusal,
 };
 
@@ -30,10 +33,13 @@ pub struct MemberId {
     pub node: NodeId,
 }
 
-/// The identity of this process. It is assigned once, when the process joins a cluster, and never
-/// changes afterwards. Clones share the same identity.
+/// The identity of this process: its ids, and the recoveries that it knows. The ids are assigned once, when the process
+/// joins a cluster. Clones share the same identity.
 #[derive(Debug, Clone, Default)]
-pub struct Identity(Arc<OnceLock<MemberId>>);
+pub struct Identity {
+    member: Arc<OnceLock<MemberId>>,
+    history: Arc<RwLock<History>>,
+}
 
 impl Identity {
     /// The identity of a process that has not joined a cluster yet.
@@ -43,7 +49,10 @@ impl Identity {
 
     /// The identity of a member.
     pub fn assigned(member: MemberId) -> Self {
-        Self(Arc::new(OnceLock::from(member)))
+        Self {
+            member: Arc::new(OnceLock::from(member)),
+            history: Arc::default(),
+        }
     }
 
     /// Assigns the identity.
@@ -52,12 +61,33 @@ impl Identity {
     ///
     /// Returns the identity that was assigned before. It cannot change.
     pub fn assign(&self, member: MemberId) -> Result<(), MemberId> {
-        self.0.set(member).map_err(|_| self.get())
+        self.member.set(member).map_err(|_| self.get())
     }
 
     /// The current identity; the default value if there is none yet.
     pub fn get(&self) -> MemberId {
-        self.0.get().copied().unwrap_or_default()
+        self.member.get().copied().unwrap_or_default()
+    }
+
+    /// Ignores poisoning: no code panics while it holds the lock.
+    pub(crate) fn history(&self) -> RwLockReadGuard<'_, History> {
+        self.history.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes over the history of a map, if that has a later recovery.
+    pub(crate) fn advance_history(&self, history: History) {
+        let mut own = self.history.write().unwrap_or_else(PoisonError::into_inner);
+        if history.present.epoch > own.present.epoch {
+            *own = history;
+        }
+    }
+
+    /// Refuses a peer whose Hello proves that it has diverged.
+    pub(super) fn check_timeline(&self, hello: &Hello) -> Result<(), Refusal> {
+        if self.history().excludes(hello.point) {
+            return Err(Refusal::Diverged);
+        }
+        Ok(())
     }
 }
 
@@ -72,12 +102,13 @@ pub(super) enum PeerKind {
 }
 
 /// The Hello that `me` sends to `to`, as a caller or in response.
-pub(super) fn new_hello(me: MemberId, to: NodeId) -> Hello {
+pub(super) fn new_hello(me: MemberId, to: NodeId, point: TimelinePoint) -> Hello {
     Hello {
         version: VERSION,
         cluster: me.cluster,
         from: me.node,
         to,
+        point,
     }
 }
 
@@ -165,6 +196,7 @@ mod tests {
             cluster,
             from,
             to,
+            point: TimelinePoint::default(),
         };
         check_hello(me, &hello)
     }
@@ -202,7 +234,11 @@ mod tests {
     #[test]
     fn caller_rejects_an_unexpected_node() {
         let response = |me, to, response: MemberId| {
-            check_hello_response(me, to, &new_hello(response, NodeId(7)))
+            check_hello_response(
+                me,
+                to,
+                &new_hello(response, NodeId(7), TimelinePoint::default()),
+            )
         };
         let other = MemberId {
             node: NodeId(1),

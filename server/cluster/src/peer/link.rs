@@ -36,7 +36,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    AddressBook, MemberId,
+    AddressBook, Identity, MemberId,
     frame::Message,
     handshake,
     network::{BoxedStream, DynNetwork},
@@ -362,7 +362,9 @@ impl Drop for Call {
 /// Connects to a node and sends the calls of a link.
 pub(super) struct LinkTask {
     pub(super) network: Arc<dyn DynNetwork>,
+    /// The ids of this node when the link was opened.
     pub(super) me: MemberId,
+    pub(super) identity: Identity,
     pub(super) to: Address,
     pub(super) addresses: Arc<AddressBook>,
     pub(super) link: Arc<Link>,
@@ -465,8 +467,9 @@ impl LinkTask {
             .map_err(|error| unreachable(error.to_string()))?;
         let (reader, mut writer) = split(stream);
         let mut reader = Reader::new(reader);
+        let point = self.identity.history().present;
         let exchange = async {
-            let hello = handshake::new_hello(self.me, self.to.node);
+            let hello = handshake::new_hello(self.me, self.to.node, point);
             write_message(&mut writer, Message::Hello(hello)).await?;
             reader.next().await
         };
@@ -477,6 +480,7 @@ impl LinkTask {
         match response {
             Message::Hello(response) => {
                 handshake::check_hello_response(self.me, self.to.node, &response)?;
+                self.identity.check_timeline(&response)?;
             }
             Message::IncompatibleHello { version } => {
                 return Err(Refusal::WrongVersion { here: version }.into());

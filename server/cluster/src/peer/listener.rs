@@ -18,7 +18,7 @@ use trandb_common::limits::PEER_BODY_BYTES_MAX;
 
 use super::{
     Identity,
-    frame::{Message, VERSION},
+    frame::{Hello, Message, VERSION},
     handshake::{self, PeerKind},
     network::{Accept, BoxedStream, DynAccept},
     outbox::Outbox,
@@ -30,6 +30,7 @@ use crate::{
         CALLS_MAX, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, INCOMING_CONNECTIONS_MAX,
         LINGER_TIMEOUT, PING_INTERVAL, QUEUE_BYTES_MAX,
     },
+    timeline::{TimelineId, TimelinePoint},
     transport::{Handler, Refusal, Request},
 };
 
@@ -109,7 +110,11 @@ fn log_end(from: SocketAddr, end: &CloseReason, next_warning: &mut Instant) {
     match end {
         CloseReason::Refused(it) if it.is_misconfiguration() && Instant::now() >= *next_warning => {
             *next_warning = Instant::now() + REFUSAL_WARNING_INTERVAL;
-            warn!(%from, "refused a node of another cluster or release: see its --peers");
+            if *it == Refusal::Diverged {
+                warn!(%from, reason = %it, "refused a peer");
+            } else {
+                warn!(%from, "refused a node of another cluster or release: see its --peers");
+            }
         }
         CloseReason::Refused(refusal) => debug!(%from, %refusal, "refused a peer"),
         _ if end.is_expected() => debug!(%from, reason = %end, "closed the connection of a peer"),
@@ -131,15 +136,21 @@ async fn serve_stream<H: Handler>(
         Ok(Err(end)) => return end,
         Ok(Ok(message)) => message,
     };
+    let point = identity.history().present;
     let admitted = match hello {
-        Message::Hello(hello) => {
-            handshake::check_hello(me, &hello).map(|peer_kind| (hello.from, peer_kind))
-        }
+        Message::Hello(hello) => handshake::check_hello(me, &hello)
+            .and_then(|peer_kind| identity.check_timeline(&hello).and(Ok((hello, peer_kind)))),
         Message::IncompatibleHello { .. } => Err(Refusal::WrongVersion { here: VERSION }),
         _ => return CloseReason::UnexpectedMessage,
     };
     let response = match admitted {
-        Ok((from, _)) => Message::Hello(handshake::new_hello(me, from)),
+        // A caller without a recovery has nothing to compare, and may run a release that cannot read the point.
+        Ok((hello, _)) if !hello.point.has_recovery() => Message::Hello(handshake::new_hello(
+            me,
+            hello.from,
+            TimelinePoint::default(),
+        )),
+        Ok((hello, _)) => Message::Hello(handshake::new_hello(me, hello.from, point)),
         Err(refusal) => Message::Refused(refusal),
     };
     match timeout(HANDSHAKE_TIMEOUT, write_message(&mut writer, response)).await {
@@ -147,7 +158,7 @@ async fn serve_stream<H: Handler>(
         Ok(Err(error)) => return CloseReason::Io(error),
         Ok(Ok(())) => {}
     }
-    let (from, peer_kind) = match admitted {
+    let (hello, peer_kind) = match admitted {
         Ok(admitted) => admitted,
         Err(refusal) => {
             drop(writer);
@@ -158,7 +169,8 @@ async fn serve_stream<H: Handler>(
     let responses = Arc::new(ResponseQueue::default());
     let mut incoming = IncomingConnection {
         identity,
-        from,
+        hello,
+        timeline: point.timeline,
         peer_kind,
         handler,
         responses: Arc::clone(&responses),
@@ -179,7 +191,10 @@ async fn serve_stream<H: Handler>(
 /// A connection from a peer. Dropping it cancels its pending requests.
 struct IncomingConnection<H> {
     identity: Identity,
-    from: NodeId,
+    /// The peer's Hello.
+    hello: Hello,
+    /// The timeline of this node during the handshake.
+    timeline: TimelineId,
     peer_kind: PeerKind,
     handler: Arc<H>,
     responses: Arc<ResponseQueue>,
@@ -230,6 +245,7 @@ impl<H: Handler> IncomingConnection<H> {
                 time_left_ms,
                 body,
             } => {
+                self.check_timeline()?;
                 let request = Request { group, epoch, body };
                 let time_left = Duration::from_millis(time_left_ms.into());
                 match self.check_request(to, &request) {
@@ -247,6 +263,16 @@ impl<H: Handler> IncomingConnection<H> {
             return Err(CloseReason::Stalled);
         }
         Ok(())
+    }
+
+    /// Ends the connection if this node has entered a timeline that the handshake did not cover.
+    fn check_timeline(&self) -> Result<(), CloseReason> {
+        let history = self.identity.history();
+        if history.present.timeline == self.timeline || history.includes(self.hello.point) {
+            Ok(())
+        } else {
+            Err(CloseReason::NewTimeline)
+        }
     }
 
     fn check_request(&self, to: NodeId, request: &Request) -> Result<(), Refusal> {
@@ -270,7 +296,7 @@ impl<H: Handler> IncomingConnection<H> {
 
     fn spawn_handler(&mut self, call: u64, request: Request, time_left: Duration) {
         let response = PendingResponse::new(&self.responses, call, request.body.len());
-        let (handler, from) = (Arc::clone(&self.handler), self.from);
+        let (handler, from) = (Arc::clone(&self.handler), self.hello.from);
         self.handlers.spawn(async move {
             match timeout(time_left, handler.handle(from, request)).await {
                 Ok(Ok(body)) if body.len() <= PEER_BODY_BYTES_MAX => {

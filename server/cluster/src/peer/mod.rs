@@ -29,6 +29,7 @@
 //! # Invariants
 //!
 //! - Only the node with the requested id handles a request.
+//! - Nodes that have [diverged](crate::timeline) get no connection.
 //! - A request is sent at most once, and its handler runs at most once.
 //! - If [`may_have_arrived`](crate::transport::TransportError::may_have_arrived) is false, no
 //!   handler will ever see the request, or the handler refused it.

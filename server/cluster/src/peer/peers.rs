@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     limits::PEERS_MAX,
+    timeline::TimelineId,
     transport::{Address, Request, Transport, TransportError},
 };
 
@@ -40,8 +41,10 @@ struct Links {
     by_address: BTreeMap<Address, Arc<Link>>,
     /// The tasks of these links, and of links that were replaced.
     tasks: JoinSet<()>,
-    /// The identity of this node when the links were opened.
+    /// The ids of this node when the links were opened.
     me: MemberId,
+    /// Its timeline at that time.
+    timeline: TimelineId,
     shutting_down: bool,
 }
 
@@ -54,6 +57,11 @@ impl Peers {
             addresses: Arc::default(),
             links: Mutex::default(),
         }
+    }
+
+    /// The identity with which this node calls.
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     /// The addresses that calls go to.
@@ -131,11 +139,12 @@ impl Peers {
             return Err(TransportError::ShuttingDown);
         }
         let me = self.identity.get();
-        if links.me != me {
+        let timeline = self.identity.history().present.timeline;
+        if (links.me, links.timeline) != (me, timeline) {
             // The Hellos of these connections are outdated. The connections close when they become
             // idle.
             links.by_address.clear();
-            links.me = me;
+            (links.me, links.timeline) = (me, timeline);
         }
         let begun = match links.by_address.get(to) {
             Some(link) => link.begin(to.node, request, deadline),
@@ -165,6 +174,7 @@ impl Peers {
         let task = LinkTask {
             network: Arc::clone(&self.network),
             me: links.me,
+            identity: self.identity.clone(),
             to: to.clone(),
             addresses: Arc::clone(&self.addresses),
             link: Arc::clone(&link),

@@ -38,6 +38,8 @@ pub(super) enum CloseReason {
     Unanswered,
     #[error("{0}")]
     Refused(Refusal),
+    #[error("a recovery requires a new handshake")]
+    NewTimeline,
     #[error("idle")]
     Idle,
     #[error("finished")]

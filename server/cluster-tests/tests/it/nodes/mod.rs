@@ -10,6 +10,7 @@ mod cluster;
 mod contention;
 mod databases;
 mod disks;
+mod diverged;
 mod elections;
 mod failed_replicas;
 mod full_logs;

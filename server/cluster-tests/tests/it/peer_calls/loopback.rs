@@ -24,6 +24,7 @@ use trandb_cluster::{
         frame::{Hello, Message, VERSION},
         network::Tcp,
     },
+    timeline::TimelinePoint,
     transport::{Address, Handler, Refusal, Request, Transport as _, TransportError},
 };
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
@@ -501,6 +502,7 @@ async fn unassigned_hello_is_answered() {
         cluster: ClusterId::NONE,
         from: NodeId::NONE,
         to: NodeId::NONE,
+        point: TimelinePoint::default(),
     };
     caller.send(Message::Hello(stranger)).await;
     assert_eq!(caller.receive().await, Some(hello(2, 0)));

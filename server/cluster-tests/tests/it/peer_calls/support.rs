@@ -22,6 +22,7 @@ use trandb_cluster::{
         frame::{Decoder, Encoder, Hello, Message, VERSION},
         network::{Accept, Network},
     },
+    timeline::TimelinePoint,
     transport::{Address, Handler, Refusal, Request},
 };
 
@@ -179,5 +180,6 @@ pub(crate) fn hello(from: u64, to: u64) -> Message {
         cluster: CLUSTER,
         from: NodeId(from),
         to: NodeId(to),
+        point: TimelinePoint::default(),
     })
 }

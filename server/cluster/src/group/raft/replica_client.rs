@@ -136,6 +136,7 @@ pub(super) fn rpc_error<S: StateMachine>(error: TransportError) -> RPCError<Type
             | Refusal::WrongVersion { .. }
             | Refusal::UnknownGroup
             | Refusal::DiskFull
+            | Refusal::Diverged
             | Refusal::ShuttingDown,
         ) => Unreachable::from_string(error).into(),
         _ => NetworkError::from_string(error).into(),

@@ -1,8 +1,8 @@
 //! The log and the state of a replica, without a running Raft.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use openraft::EntryPayload;
+use openraft::{EntryPayload, LogIdOptionExt as _};
 
 use crate::{
     group::{LogPosition, ReplicaId, StateLifecycle, StateMachine},
@@ -69,6 +69,16 @@ impl<S: StateMachine> ReplicaState<S> {
     /// Reads the applied state.
     pub fn read_with<R>(&self, read: impl FnOnce(&S) -> R) -> R {
         self.machine.with(|applied| read(&applied.state))
+    }
+
+    /// The commands in the log that are not applied yet.
+    pub fn unapplied_commands(&self) -> impl Iterator<Item = Arc<S::Command>> + use<S> {
+        let applied = self.machine.with(|applied| applied.last_applied);
+        let entries = self.log.entries(applied.next_index(), u64::MAX);
+        entries.into_iter().filter_map(|entry| match entry.payload {
+            EntryPayload::Normal(proposal) => Some(proposal.0),
+            _ => None,
+        })
     }
 
     /// Changes the part of the state that is not replicated.

@@ -12,10 +12,11 @@ use crate::{
     bootstrap::Commitment,
     cluster_map::{BootstrapPlan, ClusterMap},
     codec::{InvalidRecord, decode_record},
-    group::{GroupStore, Replay, ReplayError, Settings, SlotState},
+    group::{GroupStore, Replay, ReplayError, Settings, SlotState, StateMachine as _},
     ids::GroupId,
     limits::SHARDS_MAX,
     node::{config::Config, replicas::replica::Replica},
+    timeline::History,
 };
 
 /// The reason why a node cannot use its data directory.
@@ -207,6 +208,18 @@ impl StoredGroups {
             || ClusterMap::new(plan),
             |replica| replica.read_with(Clone::clone),
         )
+    }
+
+    /// The recoveries in the stored map and in its log. The disk does not tell whether the last entries are committed.
+    pub(in crate::node) fn history(&self) -> History {
+        let Some(replica) = &self.members_group.replica else {
+            return History::default();
+        };
+        let mut map = replica.read_with(Clone::clone);
+        for command in replica.unapplied_commands() {
+            let _ = map.apply(&command);
+        }
+        map.history()
     }
 
     /// Continues the streams of all groups that the cluster may come to have, in the order of their ids.

@@ -108,6 +108,11 @@ impl BootstrapHandler {
     }
 
     async fn register(&self, groups: &Groups, registration: Registration) -> BootstrapResponse {
+        // Before the call below, whose handshake an earlier release may be unable to read.
+        let version = groups.map(ClusterMap::protocol);
+        if !registration.versions.contains(version) {
+            return BootstrapResponse::UnsupportedProtocol(version);
+        }
         let addr = &registration.info.peer_addr;
         let is_reachable = self.client.is_reachable(registration.incarnation, addr);
         if !is_reachable.await {

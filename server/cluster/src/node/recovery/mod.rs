@@ -31,7 +31,8 @@
 //! recovered map lacks can only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
 //! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count.
 //! Forwarded requests and records of splits name the cluster's epoch, and are refused in any other one. An outdated
-//! replica is deleted once the cluster goes on without it.
+//! replica is deleted once the cluster goes on without it. Recoveries that know nothing of each other may choose the
+//! same epochs, so their nodes [refuse each other](crate::timeline).
 //!
 //! # Data loss
 //!

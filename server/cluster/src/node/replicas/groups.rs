@@ -16,7 +16,7 @@ use crate::{
     ids::NodeId,
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     node::{lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name},
-    peer::{AddressBook, Listing},
+    peer::{AddressBook, Identity, Listing, Peers},
     transport::Address,
 };
 
@@ -28,6 +28,8 @@ pub(crate) struct Groups {
     pub(crate) info: NodeInfo,
     /// The addresses of the other nodes. They follow the newest map.
     pub(crate) addresses: Arc<AddressBook>,
+    /// Its history follows the newest map too.
+    identity: Identity,
     pub(crate) members_group: ReplicaSlot<ClusterMap>,
     /// The epoch of the members group that this node is asked to begin alone; 0 for none.
     pub(crate) requested_members_epoch: AtomicU64,
@@ -48,7 +50,7 @@ impl Groups {
     pub(crate) fn new(
         node: NodeId,
         info: NodeInfo,
-        addresses: Arc<AddressBook>,
+        peers: &Peers,
         members_group: RaftGroup<ClusterMap>,
         mut shards: Vec<ReplicaSlot<Replica>>,
         layout: Arc<KnownLayout>,
@@ -58,7 +60,8 @@ impl Groups {
         let groups = Self {
             node,
             info,
-            addresses,
+            addresses: Arc::clone(peers.addresses()),
+            identity: peers.identity().clone(),
             requested_members_epoch: AtomicU64::new(0),
             layout,
             slot_count,
@@ -130,6 +133,10 @@ impl Groups {
 
     /// Keeps `map` beside the members group's replica, unless a newer one is kept already.
     pub(crate) fn adopt_map(&self, map: ClusterMap) {
+        // The sender may have diverged since its handshake.
+        if self.identity.history().has_diverged_from(&map.history()) {
+            return;
+        }
         {
             let mut newer = self
                 .newer_map
@@ -153,6 +160,7 @@ impl Groups {
                 (node, Listing { name, addr })
             });
             self.addresses.set_listed(listed.collect());
+            self.identity.advance_history(map.history());
             self.members_group
                 .set_map_epoch(map.members_placement().epoch);
             for (shard, slot) in map.placed_shards().zip(&self.shards) {

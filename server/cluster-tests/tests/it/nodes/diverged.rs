@@ -1,0 +1,65 @@
+//! Nodes that were recovered apart from each other. Neither side may change the data of the other.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trandb_storage::Fsync;
+
+use super::cluster::{Cluster, value, within};
+
+const FIRST: usize = 0;
+const BYSTANDER: usize = 1;
+const SECOND: usize = 2;
+
+/// Recovers a node as the only survivor, and writes `text` there.
+async fn go_on_alone(cluster: &Cluster, survivor: usize, text: &str) {
+    let dead: Vec<_> = (0..3).filter(|at| *at != survivor).collect();
+    let recovered = cluster.recover(survivor, &dead).await;
+    assert_eq!(recovered.map(|groups| groups.len()), Ok(2));
+    cluster.write(survivor, "k", text).await;
+}
+
+async fn assert_each_side_keeps(cluster: &Cluster, sides: [(usize, &str); 2]) {
+    sleep(Duration::from_secs(8)).await;
+    for (at, text) in sides {
+        assert_eq!(cluster.read(at, "k").await.value, value(text), "at {at}");
+    }
+    let [(one, _), (other, _)] = sides;
+    for (at, of) in [(one, other), (other, one)] {
+        assert_eq!(cluster.member(at, of).holds, 0, "{at} has taken {of} in");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
+    let cluster = Cluster::new(3).on_disks(Fsync::Always);
+    let mut cluster = cluster.run().await;
+    cluster.write(FIRST, "k", "common").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[BYSTANDER, SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    cluster.crash(&[FIRST]);
+    cluster.join(SECOND).await;
+    go_on_alone(&cluster, SECOND, "second").await;
+
+    cluster.start_all();
+    assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
+    within(15, "the bystander joins one side", || {
+        cluster.is_ready(BYSTANDER)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_sides_of_a_broken_network_keep_their_writes() {
+    let mut cluster = Cluster::new(3).run().await;
+    cluster.write(FIRST, "k", "common").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[BYSTANDER]);
+    cluster.network.isolate(&[SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    go_on_alone(&cluster, SECOND, "second").await;
+
+    cluster.network.heal();
+    assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
+}
