@@ -69,6 +69,9 @@ class Run:
                 if not suite.background and not self._finish(jobs[-1], jobs) and suite.name == BUILD:
                     return
             self._finish_background(jobs)
+        except KeyboardInterrupt:
+            self._finish_background([job for job in jobs if job.suite.background and job.poll()])
+            raise
         finally:
             for job in jobs:
                 job.stop()

@@ -300,6 +300,17 @@ def test_interrupted_release_check_ends_its_suite_and_continues_later(repository
     assert repository.calls() == ["build", "second"]
 
 
+def test_interrupted_release_check_keeps_a_failure_in_the_background(repository):
+    suites = SUITES.replace("echo first >>$CALLS", "echo first >>$CALLS; echo $$ >$CALLS.first; exit 1")
+    suites = suites.replace('ignored = ["slow"]', 'ignored = ["slow"]\nbackground = true')
+    reaped = "until [ -s $CALLS.first ] && ! kill -0 $(<$CALLS.first); do sleep 0.02; done"
+    repository.write(".ci/suites.toml", suites.replace("echo second", f"{reaped}; echo second"))
+    process, _ = repository.start_and_hang()
+    process.send_signal(signal.SIGINT)
+    process.communicate()
+    assert repository.status(code=1) == ["failed", "never run"]
+
+
 def test_suite_of_a_killed_check_keeps_the_next_check_waiting(repository):
     killed, sleeper = repository.start_and_hang()
     try:
