@@ -8,6 +8,9 @@ use trandb_client::{Client, cluster::ClusterOverview};
 /// The first version of a cluster's protocol that can hold keys beyond their time to live.
 const HOLDS_SINCE_PROTOCOL: u16 = 12;
 
+/// A new shard has epoch 1. After a recovery of the members group it has that epoch plus a multiple of this number.
+const FIRST_EPOCHS_STEP: u64 = 500_000;
+
 /// A database at one time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Database {
@@ -15,6 +18,10 @@ pub(crate) struct Database {
     pub(crate) id: Option<String>,
     /// The number of times that a shard was recovered. Each recovery may have lost writes.
     pub(crate) recoveries: u64,
+    /// The epoch of a cluster's members group. Its recovery may undo splits, and with them some of the `recoveries`.
+    /// `None` in the files and states of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    members_epoch: Option<u64>,
     /// The [runs](ClusterOverview::runs) of a single server with a data directory, the present one first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) runs: Vec<String>,
@@ -87,7 +94,7 @@ impl Database {
     pub(crate) fn fate_since(&self, earlier: &Self) -> Fate {
         match (&self.id, &earlier.id) {
             (Some(id), Some(earlier_id)) if id != earlier_id => Fate::Replaced,
-            (Some(_), Some(_)) if self.recoveries > earlier.recoveries => Fate::Recovered,
+            (Some(_), Some(_)) if self.is_recovered_since(earlier) => Fate::Recovered,
             (Some(_), Some(_))
                 if earlier
                     .runs
@@ -98,6 +105,13 @@ impl Database {
             }
             (Some(_), Some(_)) => Fate::Kept,
             _ => Fate::Unknown,
+        }
+    }
+
+    fn is_recovered_since(&self, earlier: &Self) -> bool {
+        match (self.members_epoch, earlier.members_epoch) {
+            (Some(now), Some(then)) if now != then => now > then,
+            _ => self.recoveries > earlier.recoveries,
         }
     }
 
@@ -116,16 +130,55 @@ impl From<&ClusterOverview> for Database {
     fn from(overview: &ClusterOverview) -> Self {
         let (status, protocol) = (&overview.report.status, overview.report.protocol_version);
         let shards = status.groups.iter().filter(|group| group.shard.is_some());
+        let members = status.groups.iter().find(|group| group.shard.is_none());
         Self {
             id: overview
                 .database
                 .clone()
                 .or_else(|| status.database_of_cluster()),
-            // The epoch of a new shard is 1.
-            recoveries: shards.map(|shard| shard.epoch.saturating_sub(1)).sum(),
+            recoveries: count_recoveries(shards.map(|shard| shard.epoch)),
+            members_epoch: members.map(|group| group.epoch),
             runs: overview.runs.clone(),
             can_hold: overview.database.is_some()
                 && protocol.is_none_or(|version| version >= HOLDS_SINCE_PROTOCOL),
+        }
+    }
+}
+
+fn count_recoveries(shard_epochs: impl Iterator<Item = u64>) -> u64 {
+    shard_epochs
+        .map(|epoch| epoch.saturating_sub(1) % FIRST_EPOCHS_STEP)
+        .sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster(members_epoch: u64, shard_epochs: &[u64]) -> Database {
+        Database {
+            id: Some("1".to_owned()),
+            recoveries: count_recoveries(shard_epochs.iter().copied()),
+            members_epoch: Some(members_epoch),
+            ..Database::default()
+        }
+    }
+
+    #[test]
+    fn every_recovery_and_no_split_counts_as_a_loss() {
+        let story = [
+            (cluster(2, &[2]), Fate::Recovered),
+            (cluster(2, &[2, 500_001]), Fate::Kept),
+            (cluster(2, &[2, 1_000_001]), Fate::Kept),
+            (cluster(2, &[2, 1_000_002]), Fate::Recovered),
+            // The survivor has missed the split.
+            (cluster(3, &[3]), Fate::Recovered),
+        ];
+        let mut earlier = cluster(1, &[1]);
+        for (later, fate) in story {
+            assert_eq!(later.fate_since(&earlier), fate, "{later:?}");
+            assert_eq!(earlier.fate_since(&later), Fate::Kept, "{later:?}");
+            earlier = later;
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A copy deletes and overwrites keys of the target. It needs no confirmation if those keys were copied from this
 //! source, and the source has lost nothing since. Otherwise it needs a confirmation code. So does a `--start-over` that
-//! would delete a key of a complete copy: the source may have deleted that key, or a client may have written it there.
+//! would delete any key: the source may have deleted that key, or a client may have written it there.
 //!
 //! The code covers the version of each key of the target, so it confirms only the data that it was printed for. An
 //! expiry changes the code too. The greatest version cannot stand for the keys that expire, because each shard counts
@@ -76,7 +76,6 @@ impl Survey {
                 && target.fate() != Fate::Replaced
         };
         let own = target.state.as_ref().filter(is_own);
-        let is_complete = own.is_some_and(|state| state.cursor.is_some());
         match own.map(|state| source.fate_since_copy(&state.source)) {
             None if target.was_promoted(prefix, source) => Some("the target was promoted"),
             _ if self.deleted + self.overwritten == 0 => None,
@@ -90,7 +89,7 @@ impl Survey {
             }
             Some(_) if self.is_source_being_restored => Some("the source is being restored"),
             Some(_) if !self.has_source_keys => Some("the source is empty"),
-            Some(_) if starts_over && is_complete && self.deleted > 0 => {
+            Some(_) if starts_over && self.deleted > 0 => {
                 Some("clients may have written the keys that the source lacks")
             }
             // A state or a source of an earlier release.
@@ -101,10 +100,10 @@ impl Survey {
         }
     }
 
-    fn code(&self, source: &Database, target: &Target<'_>) -> String {
+    fn code(&self, why: &str, source: &Database, target: &Target<'_>) -> String {
         // Each promotion has a version of its own.
         let promotion = target.version.filter(|_| target.state.is_none());
-        let facts = format!("{:?} {source:?} {promotion:?}", self.versions);
+        let facts = format!("{why} {:?} {source:?} {promotion:?}", self.versions);
         format!("{:08x}", hash(&state_key(), facts.as_bytes()) >> 32)
     }
 }
@@ -191,7 +190,7 @@ impl Mirror {
         let Some(why) = survey.risk(target, &self.prefix, source, start_over.is_some()) else {
             return Ok(());
         };
-        let code = survey.code(source, target);
+        let code = survey.code(why, source, target);
         let given = start_over.and_then(|it| it.confirmation);
         if given.as_ref() == Some(&code) {
             return Ok(());
