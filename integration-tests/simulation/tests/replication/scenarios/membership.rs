@@ -136,21 +136,6 @@ fn removal_during_downtime_keeps_the_quorum() {
     }
 }
 
-/// A removed node gets no more changes of the map. In these runs all members that it knows restart
-/// or leave before it has ended.
-#[test]
-fn removed_node_with_outdated_map_exits() {
-    for seed in [
-        557_534_841_532,
-        403_418_221_458,
-        931_276_225_476,
-        435_955_214_677,
-        418_664_398_539,
-    ] {
-        run_without_violation(&Plan::with_membership_changes(seed));
-    }
-}
-
 /// The logs no longer have the entries that the new replica needs.
 #[test]
 fn late_replacement_receives_snapshots() {

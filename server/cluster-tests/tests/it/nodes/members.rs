@@ -138,6 +138,29 @@ async fn removed_node_stays_while_its_vote_is_needed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removed_node_learns_from_a_seed_when_all_its_members_are_gone() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    // Founders would wait for this seed.
+    cluster.stop(2).await;
+    let cluster = cluster.with(|config| config.seeds.push("n4:8081".to_owned()));
+    let mut cluster = cluster.run().await;
+    cluster.network.isolate(&[2]);
+    sleep(Duration::from_secs(4)).await;
+    let seed = cluster.add();
+    cluster.join(seed).await;
+    cluster.remove(0, 2).await;
+    for at in [0, 1] {
+        within(20, "the seed is ready", || cluster.is_ready(seed)).await;
+        cluster.remove(seed, at).await;
+        within(30, "a member ends", || cluster.exit_reason(at).is_some()).await;
+        cluster.crash(&[at]);
+    }
+
+    cluster.network.heal();
+    within(20, "n3 ends", || cluster.exit_reason(2).is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn removed_node_ends_only_after_its_shard_has_moved() {
     let cluster = Cluster::new(4).with(|config| config.dead_after = Duration::from_mins(1));
     let mut cluster = cluster.with_shards(1, 1).run().await;
