@@ -74,12 +74,15 @@ fn check_transient(
             Call::DeleteMany(_) | Call::EndSnapshot(_) | Call::CloseSession(_)
         ),
     };
+    // A full budget fails the strict readiness check, whatever the parameter's value.
+    let is_strict = matches!(call, Call::Probe(probe) if probe.line.contains("/readyz?strict"));
     match problem.status {
         507 => ensure(
             environment.has_small_budgets && !only_frees,
             "a request is refused for lack of memory",
         ),
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
+        503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
         _ => ensure(
             environment.has_faults,
             "a request has failed without a fault",
