@@ -2,13 +2,14 @@
 //!
 //! They are the same on all nodes and cannot be configured. Operators choose what
 //! [`Config`](crate::node::Config) and [`Settings`](crate::group::Settings) contain. The limits
-//! promised to clients are in [`trandb_common::limits`].
+//! promised to clients are in [`trandb_common::limits`], and those that simulations lower in [`Limits`].
 
 use std::time::Duration;
 
 use trandb_common::limits::{
     PEER_BODY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX,
 };
+use trandb_engine::{Limit, Limits};
 
 // Cluster.
 
@@ -128,9 +129,6 @@ pub const COMMAND_BYTES_MAX: usize = PEER_BODY_BYTES_MAX - 64 * 1024;
 /// Maximum size of a group's commands that are proposed and unanswered, in bytes.
 pub const PENDING_PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Maximum size of the entries in one append message, in bytes. A single entry may be larger.
-pub const APPEND_BYTES_MAX: usize = 1024 * 1024;
-
 /// Time for another replica to append entries. The default of openraft, one heartbeat, is too short
 /// to send megabytes over a slow link. openraft does not enforce it for custom append streams.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -149,18 +147,12 @@ pub const SOCKET_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// Timeout of a request for a vote, which the voter syncs to its disk.
 pub const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Maximum number of entries that are applied before waiting readers proceed.
-pub const APPLY_BATCH_MAX: usize = 64;
-
 const _: () = assert!(COMMAND_BYTES_MAX <= PENDING_PROPOSAL_BYTES_MAX);
 
 // Snapshots. A node sends one at a time, and receives one at a time.
 
 /// Size of a snapshot chunk, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
-
-/// Size of a chunk in a snapshot file, in bytes. Writes of the shard wait while one is copied.
-pub const DISK_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Time for a replica to answer whether it can receive a snapshot.
 pub const SNAPSHOT_OFFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -219,16 +211,13 @@ pub const GATE_QUEUE_MAX: usize = 65_536;
 /// Maximum number of requests that wait for their batches. Further ones are refused.
 pub const BATCH_QUEUE_MAX: usize = 65_536;
 
-/// Size at which a batch of commands or the response to a batch of reads ends, in bytes.
-pub const BATCH_BYTES: usize = 256 * 1024;
-
 /// Maximum difference between the deadlines of a batch's requests.
 pub const BATCH_DEADLINE_SPREAD: Duration = Duration::from_millis(10);
 
 // Forwarded commands.
 
 /// Size from which a forwarded command needs room in its window, in bytes. Batches of small commands stay below it.
-pub const FORWARD_WINDOW_FROM_BYTES: usize = 2 * BATCH_BYTES;
+pub const FORWARD_WINDOW_FROM_BYTES: usize = 2 * Limits::DEFAULT.of(Limit::BatchBytes);
 
 /// Maximum size of the large commands that a node has forwarded to one shard and that are unanswered, in bytes. It fits
 /// two of the largest values.

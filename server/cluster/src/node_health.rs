@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::{AttemptId, LogTime, ShardId};
 
-use crate::ids::{Epoch, NodeId};
+use crate::ids::{Epoch, GroupId, NodeId};
 
 /// Health of a member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,21 @@ pub struct HealthReport {
     /// Not in the encoding of earlier versions: a response has them beside the report.
     #[serde(skip)]
     pub obstacles: Obstacles,
+    /// Its transfers of leadership that have not lasted. Like the obstacles, they stand beside the report.
+    #[serde(skip)]
+    pub transfers: BTreeMap<GroupId, Transfer>,
+}
+
+/// A node's attempts to hand a group to its preferred leader. [Version 13](trandb_database::protocol::CLUSTER_EPOCHS)
+/// reports them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The preferred leader.
+    pub to: NodeId,
+    /// Whether an attempt has failed.
+    pub has_failed: bool,
+    /// Whether the next attempt has to wait, whichever node leads.
+    pub is_paused: bool,
 }
 
 /// The part of a node's health that [version 12](trandb_database::protocol::OBSTACLES) has added.

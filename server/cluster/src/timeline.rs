@@ -74,6 +74,8 @@ impl History {
 pub(crate) struct Timelines {
     present: TimelineId,
     ended: Vec<TimelinePoint>,
+    /// Whether the present timeline is [settling](crate::cluster_map::ClusterMap::is_settling).
+    pub(crate) is_settling: bool,
 }
 
 impl Timelines {
@@ -86,6 +88,7 @@ impl Timelines {
     pub(crate) fn begin(&mut self, epoch: Epoch, next: TimelineId) {
         let timeline = std::mem::replace(&mut self.present, next);
         self.ended.push(TimelinePoint { timeline, epoch });
+        self.is_settling = true;
         if self.ended.len() > ENDED_TIMELINES_MAX {
             self.ended.remove(0);
         }

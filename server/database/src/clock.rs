@@ -11,9 +11,12 @@
 //!
 //! Tests: below; `cluster-tests/tests/it/nodes_on_loopback.rs`, where a node with a fast wall clock joins.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    cell::Cell,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use tokio::time::Instant;
@@ -99,8 +102,20 @@ pub fn new_epoch() -> u64 {
     (wall_clock() << RANDOM_BITS) | (random >> (u64::BITS - RANDOM_BITS))
 }
 
+thread_local! {
+    static SIMULATED_WALL_CLOCK: Cell<Option<fn() -> u64>> = const { Cell::new(None) };
+}
+
+/// Replaces the [`wall_clock`] of this thread, until a call with `None`. Only tests call this.
+pub fn simulate_wall_clock(clock: Option<fn() -> u64>) {
+    SIMULATED_WALL_CLOCK.set(clock);
+}
+
 /// Returns the time in milliseconds since 1970.
 pub fn wall_clock() -> u64 {
+    if let Some(simulated) = SIMULATED_WALL_CLOCK.get() {
+        return simulated();
+    }
     #[expect(
         clippy::disallowed_methods,
         reason = "the runtime provides the engine's time"

@@ -86,6 +86,7 @@ mod changes;
 mod commands;
 mod contention;
 mod layout;
+mod limits;
 mod log_time;
 mod shard;
 mod store;
@@ -128,6 +129,7 @@ pub use contention::{
     waiter::Waiter,
 };
 pub use layout::{Layout, ShardId, Share, Slot, Split, route};
+pub use limits::{Limit, Limits};
 pub use log_time::{LogTime, Stamp};
 pub use shard::{BackupPage, InvalidSnapshot, MemoryUse, Shard, SnapshotCursor, SnapshotRestorer};
 pub use store::{entry::VersionedValue, prefix_search::prefixes_of};

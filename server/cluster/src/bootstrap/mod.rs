@@ -72,14 +72,16 @@
 //!   of it: the cluster has lost its quorum. Restart the initiator. Nodes with data directories
 //!   only have to start again.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::LogTime;
 
 use crate::{
     cluster_map::Registration,
-    ids::{ClusterId, NodeId},
-    node_health::{HealthReport, NodeHealth, Obstacles},
+    ids::{ClusterId, GroupId, NodeId},
+    node_health::{HealthReport, NodeHealth, Obstacles, Transfer},
 };
 
 mod bootstrapper;
@@ -181,6 +183,13 @@ pub enum BootstrapResponse {
     Probed(Box<BootstrapResponse>, HealthReport),
     /// To `ProbeWithObstacles`: the same, and the obstacles that the encoding of the report lacks.
     ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
+    /// To `ProbeWithObstacles`, from version 13 on: the same, and the transfers.
+    ProbedWithTransfers(
+        Box<BootstrapResponse>,
+        HealthReport,
+        Obstacles,
+        BTreeMap<GroupId, Transfer>,
+    ),
 }
 
 /// A node that belongs to no cluster yet.

@@ -85,6 +85,9 @@ pub enum MapCommand {
     /// Founds the [unsettled child](super::ClusterMap::unsettled_child), without the absent members. Its parent has not
     /// decided the split in this epoch of the cluster.
     FoundChild(Epoch, ShardId, BTreeSet<NodeId>),
+    /// Ends the [settling](super::ClusterMap::is_settling). In this epoch of the cluster, each of this many shards has
+    /// told its splits.
+    Settle(Epoch, NonZeroU16),
 }
 
 /// A request for a node id.

@@ -5,7 +5,7 @@
 //! has decided the split, the map records it, and the child is recovered from its earlier replicas. Otherwise the map
 //! founds the child anew, and the earlier replicas [never count again](Epoch::origin).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, num::NonZeroU16};
 
 use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::ShardId;
@@ -49,6 +49,25 @@ impl ClusterMap {
             };
             self.timelines.begin(self.cluster_epoch(), next);
         }
+    }
+
+    /// Whether the map was recovered, and some shard has yet to tell its splits.
+    ///
+    /// Shards split in a fixed order, so one shard can prove a split that another one has lost. That other shard then
+    /// gives up half of its keys. So no recovered shard takes a write until the map has settled.
+    pub fn is_settling(&self) -> bool {
+        self.timelines.is_settling
+    }
+
+    /// Ends the [settling](Self::is_settling), if the map has the `epoch` and the `shards` that all shards have told.
+    pub(super) fn settle(&mut self, epoch: Epoch, shards: NonZeroU16) -> MapReply {
+        if (epoch, shards) != (self.cluster_epoch(), self.shard_count()) {
+            return MapReply::Invalid;
+        }
+        if std::mem::take(&mut self.timelines.is_settling) {
+            self.version += 1;
+        }
+        MapReply::Ack
     }
 
     /// The earliest epoch in which a replica of `shard` belongs to this cluster. If the map lacks the shard, that

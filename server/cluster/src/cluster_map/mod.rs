@@ -624,6 +624,7 @@ impl StateMachine for ClusterMap {
             MapCommand::FoundChild(epoch, child, absent) => {
                 self.found_child(*epoch, *child, absent)
             }
+            MapCommand::Settle(epoch, shards) => self.settle(*epoch, *shards),
             MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
                 MapReply::Invalid
             }
@@ -670,6 +671,7 @@ impl StateMachine for ClusterMap {
             | MapCommand::Retire { .. }
             | MapCommand::SetReplicas(_)
             | MapCommand::Reshard(_)
+            | MapCommand::Settle(..)
             | MapCommand::RecordShards(_)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }

@@ -186,6 +186,7 @@ impl Node {
             health: Arc::new(LocalHealth {
                 suspects: tokio::sync::watch::Sender::default(),
                 lagging: tokio::sync::watch::Sender::default(),
+                transfers: tokio::sync::watch::Sender::default(),
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
                 memory: Arc::new(LocalMemory::new(config.memory_limit)),
                 incoming: IncomingShards::default(),

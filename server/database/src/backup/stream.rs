@@ -3,11 +3,10 @@
 use std::future::ready;
 
 use futures_util::{Stream, StreamExt as _, stream};
-use tokio::task::spawn_blocking;
 use trandb_backup::Encoder;
 
 use super::reader::BackupError;
-use crate::{backup::BackupReader, shards::Shards};
+use crate::{backup::BackupReader, shards::Shards, task::run_blocking};
 
 /// Encodes a backup that was taken at `taken_at_ms`. Reads a block only when the previous one is consumed.
 /// After an error the file lacks its end, which every reader notices.
@@ -24,8 +23,7 @@ pub fn encode<S: Shards>(
             return Ok(Some((encoder.end(), None)));
         };
         // Compression takes milliseconds, which other requests must not wait for.
-        let encoded = spawn_blocking(move || (encoder.block(block), encoder)).await;
-        let (frame, encoder) = encoded.map_err(|_| BackupError::Lost)?;
+        let (frame, encoder) = run_blocking(move || (encoder.block(block), encoder)).await;
         Ok(Some((frame, Some((reader, encoder)))))
     });
     stream::once(ready(Ok(header))).chain(frames)

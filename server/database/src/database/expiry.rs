@@ -14,7 +14,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
-use trandb_engine::{Command, LogTime, Mutation, Query, QueryReply, Reply, ShardId};
+use trandb_engine::{Command, Limit, LogTime, Mutation, Query, QueryReply, Reply, ShardId};
 
 use crate::{
     Database, Shards,
@@ -26,10 +26,7 @@ use crate::{
 /// Time between two searches for due keys.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The keys of a sweep's first command. Their shard is locked for a fraction of a millisecond.
-const BATCH_KEYS_MIN: usize = 128;
-
-/// Each further command has twice as many keys, up to this number.
+/// After the [first](Limit::FirstSweepKeys), each command of a sweep has twice as many keys, up to this number.
 const BATCH_KEYS_MAX: usize = 1024;
 
 /// The commands that all sweeps have under way.
@@ -88,7 +85,7 @@ impl<S: Shards> Database<S> {
 
     /// Removes the keys that are due now. Returns whether the next sweep should follow at once.
     async fn sweep(&self, shard: ShardId, batches: &Semaphore) -> bool {
-        let (start, mut limit) = (self.now(), BATCH_KEYS_MIN);
+        let (start, mut limit) = (self.now(), Limit::FirstSweepKeys.get());
         loop {
             let _turn = batches.acquire().await;
             let keys = self.due_keys(shard, start, limit).await;
@@ -101,8 +98,9 @@ impl<S: Shards> Database<S> {
                 yield_now().await;
             }
             if is_last {
-                return limit > BATCH_KEYS_MIN;
+                return limit > Limit::FirstSweepKeys.get();
             }
+            Limit::FirstSweepKeys.note_reached();
             limit = BATCH_KEYS_MAX.min(2 * limit);
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trandb_common::{KeyRange, predicate::RangeRead};
-use trandb_engine::ViewError;
+use trandb_engine::{Limit, ViewError};
 
 use crate::{
     Database, Error, Shards,
@@ -11,8 +11,7 @@ use crate::{
     watch::{self, Selection, WatchError, Watcher},
 };
 
-/// The least and the most keys of one event.
-const PAGE_KEYS_MIN: usize = 8;
+/// The most keys of one event.
 const PAGE_KEYS_MAX: usize = 256;
 
 /// The size of an event that the number of its keys aims at, in bytes. A slow client holds one event at a time.
@@ -56,7 +55,7 @@ impl<S: Shards> Database<S> {
             snapshots: self.snapshots.clone(),
             snapshot,
             rest: Some(range),
-            page_keys: PAGE_KEYS_MIN,
+            page_keys: Limit::FirstPresentKeys.get(),
         };
         Ok((present, watcher.map_err(|_| Error::ShardUnavailable)?))
     }
@@ -80,8 +79,9 @@ impl<S: Shards> PresentKeys<S> {
             _ => WatchError::Unavailable,
         })?;
         let bytes: usize = page.rows.iter().map(|row| row.found.value.len()).sum();
-        self.page_keys =
-            (PAGE_BYTES * page.rows.len() / bytes.max(1)).clamp(PAGE_KEYS_MIN, PAGE_KEYS_MAX);
+        self.page_keys = (PAGE_BYTES * page.rows.len() / bytes.max(1))
+            .clamp(Limit::FirstPresentKeys.get(), PAGE_KEYS_MAX);
+        Limit::FirstPresentKeys.is_reached_by(page.rows.len());
         let last = page.rows.last().filter(|_| page.has_more);
         self.rest = last.map(|last| read.range.following(last.key.clone(), false));
         Ok((!page.rows.is_empty()).then(|| watch::present_keys_event(page.rows)))

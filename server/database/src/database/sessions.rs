@@ -17,8 +17,8 @@ use trandb_common::{
     wire::sessions::{ListedSession, SessionPage},
 };
 use trandb_engine::{
-    Command, Layout, LogTime, Query, QueryReply, Refusal, Reply, SessionCommand, SessionQuery,
-    SessionReply, SessionState, SessionStep, ShardId,
+    Command, Layout, Limit, LogTime, Query, QueryReply, Refusal, Reply, SessionCommand,
+    SessionQuery, SessionReply, SessionState, SessionStep, ShardId,
 };
 
 use crate::{
@@ -33,14 +33,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause after a failed attempt to end a session.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The sessions that one process ends at the same time.
-const ENDINGS_MAX: usize = 64;
-
 /// Time between two searches for keys whose session is unknown.
 const ORPHAN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The sessions that one request of that search names.
-const ORPHAN_BATCH: usize = 1024;
 
 /// The ids that a new session tries.
 const SESSION_DRAWS_MAX: usize = 32;
@@ -253,17 +247,17 @@ impl<S: Shards> Database<S> {
         let (mut ending, mut endings) = (BTreeSet::new(), FuturesUnordered::new());
         for round in 0_usize.. {
             let (mut has_more, mut shards) = (false, self.own_shards());
-            // Rotate the shards, because the first shard may use up all of `ENDINGS_MAX`.
+            // Rotate the shards, because the first shard may use up the whole limit.
             let first = round.checked_rem(shards.len()).unwrap_or(0);
             shards.rotate_left(first);
             for shard in shards {
                 let due = SessionQuery::Due {
                     now: self.now(),
-                    limit: ENDINGS_MAX,
+                    limit: Limit::SessionEndings.get(),
                 };
                 for session in self.find_sessions(shard, due).await {
-                    has_more |= ending.len() == ENDINGS_MAX;
-                    if ending.len() < ENDINGS_MAX && ending.insert(session) {
+                    has_more |= Limit::SessionEndings.is_reached_by(ending.len());
+                    if ending.len() < Limit::SessionEndings.get() && ending.insert(session) {
                         endings.push(self.end_if_due(session));
                     }
                 }
@@ -300,10 +294,11 @@ impl<S: Shards> Database<S> {
                 loop {
                     let with_keys = SessionQuery::WithKeys {
                         after,
-                        limit: ORPHAN_BATCH,
+                        limit: Limit::OrphanBatch.get(),
                     };
                     let sessions = self.find_sessions(shard, with_keys).await;
-                    after = sessions.get(ORPHAN_BATCH - 1).copied();
+                    let is_full = Limit::OrphanBatch.is_reached_by(sessions.len());
+                    after = sessions.last().copied().filter(|_| is_full);
                     for orphan in self.unknown_among(&sessions).await {
                         self.end_if_due(orphan).await;
                     }

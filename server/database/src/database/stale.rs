@@ -9,7 +9,7 @@ use trandb_common::{
     Key, limits::TRANSACTION_BYTES_MAX, predicate::RangeRead, wire::keys::KeyPage,
 };
 use trandb_engine::{
-    FolderQuery, Folders, Layout, ListQuery, ListedEntry, LogTime, Page, Query, QueryReply,
+    FolderQuery, Folders, Layout, Limit, ListQuery, ListedEntry, LogTime, Page, Query, QueryReply,
     RangeRow, Shard, ShardId, ViewError, Withheld,
 };
 
@@ -18,9 +18,6 @@ use crate::{
     ClusterAdmin, Database, Error, Shards, ShownTtl, cluster_admin::ReplicaAge,
     first_keys::keep_first_keys,
 };
-
-/// The entries that one part of a long count examines.
-const COUNT_PART_ENTRIES: usize = 4096;
 
 /// One read of a client that accepts old values.
 ///
@@ -160,7 +157,7 @@ impl StaleRead<'_> {
                 {
                     return (keys, None);
                 }
-                shard.count_part(&rest, COUNT_PART_ENTRIES)
+                shard.count_part(&rest, Limit::CountPartEntries.get())
             })?;
             (count, rest.start) = (count + keys, next);
             if rest.start.is_none() {

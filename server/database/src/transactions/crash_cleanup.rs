@@ -7,9 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use trandb_common::limits::LOCK_WAIT_MAX;
-use trandb_engine::{Command, InDoubtAttempt, LogTime, Resolver, ShardId, Ticket};
+use trandb_engine::{Command, InDoubtAttempt, Limit, LogTime, Resolver, ShardId, Ticket};
 
-use super::{Transactions, driver::drive_resolver, resolver_task::RESOLVE_BATCH_MAX};
+use super::{Transactions, driver::drive_resolver};
 use crate::{
     ClusterAdmin, Shards,
     shards::{ShardQueries as _, shard_ids},
@@ -70,9 +70,9 @@ impl<S: Shards> Transactions<S> {
         }
         let not_after = LogTime(self.context.now().0.saturating_sub(RESOLVE_AFTER_MS));
         let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let unresolved = self
-            .shards
-            .unresolved(shard, not_after, RESOLVE_BATCH_MAX, deadline);
+        let unresolved =
+            self.shards
+                .unresolved(shard, not_after, Limit::ResolveBatch.get(), deadline);
         Some(unresolved.await.ok()?.in_doubt)
     }
 

@@ -10,13 +10,10 @@ use std::{
     time::Duration,
 };
 
-use trandb_engine::{FinalizedPart, ShardId};
+use trandb_engine::{FinalizedPart, Limit, ShardId};
 
 /// The time for which parts are gathered.
 pub(super) const FORGET_DELAY: Duration = Duration::from_millis(100);
-
-/// The most parts that wait for one home.
-const PARTS_MAX: usize = 4096;
 
 /// The result of adding parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +38,9 @@ impl PendingForgets {
     pub(super) fn add(&self, home: ShardId, parts: &[FinalizedPart]) -> Added {
         let mut by_home = self.by_home();
         let is_first = by_home.is_empty();
-        if by_home.get(&home).map_or(0, Vec::len) + parts.len() > PARTS_MAX {
+        if Limit::PendingForgets
+            .is_exceeded_by(by_home.get(&home).map_or(0, Vec::len) + parts.len())
+        {
             return Added::Refused;
         }
         by_home.entry(home).or_default().extend(parts);

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tokio::time::{MissedTickBehavior, interval};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, Effect, Forget, LogTime, Resolver, ShardId, TransactionId, UnfinalizedCommit,
+    Command, Effect, Forget, Limit, LogTime, Resolver, ShardId, TransactionId, UnfinalizedCommit,
     Unresolved,
 };
 
@@ -34,9 +34,6 @@ const RESOLVER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The age at which an attempt in doubt or an unfinalized commit is resolved.
 const RESOLVE_AFTER_MS: u64 = 3_000;
-
-/// The largest number of items of each kind that one round resolves per shard.
-pub(super) const RESOLVE_BATCH_MAX: usize = 256;
 
 /// The rounds after which [`Transactions::resolve_all`] leaves the rest to the ordinary ones.
 const RESOLVE_ALL_ROUNDS_MAX: usize = 1_000;
@@ -121,12 +118,13 @@ impl<S: Shards> Transactions<S> {
             return;
         }
         let not_after = LogTime(now.0.saturating_sub(age_ms));
-        let unresolved = self
-            .shards
-            .unresolved(shard, not_after, RESOLVE_BATCH_MAX, deadline);
+        let unresolved =
+            self.shards
+                .unresolved(shard, not_after, Limit::ResolveBatch.get(), deadline);
         let Ok(unresolved) = unresolved.await else {
             return;
         };
+        Limit::ResolveBatch.is_reached_by(unresolved.in_doubt.len());
         let found = unresolved.in_doubt.len() as u64;
         let found = found + round_total.fetch_add(found, Ordering::Relaxed);
         // Published early, because resolving takes long if a shard is unavailable.

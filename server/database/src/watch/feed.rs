@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use trandb_common::limits::WATCH_RETENTION;
-use trandb_engine::{ChangeMerger, Command, Cursor, ShardId};
+use trandb_engine::{ChangeMerger, Command, Cursor, Limit, ShardId};
 
 use super::{
     WatchError, catch_ups::CatchUps, logs, partition::AwaitedVotes, selection::Prefix,
@@ -33,9 +33,6 @@ const BUSY_RECORDS: usize = 4;
 
 /// The records after which other tasks get the thread.
 pub(super) const RECORDS_PER_YIELD: usize = 512;
-
-/// The records after which watchers get the lock of the topics.
-const RECORDS_PER_LOCK: usize = RECORDS_PER_YIELD / 16;
 
 /// Time for which failed rounds are repeated. Then the watchers had better try another node.
 const OUTAGE_MAX: Duration = Duration::from_secs(3);
@@ -244,12 +241,13 @@ impl Feed {
     async fn publish(&self, merger: &mut ChangeMerger) -> usize {
         let mut records = 0;
         loop {
-            let (published, is_large) = self.topics().publish(merger, RECORDS_PER_LOCK);
+            let (published, is_large) =
+                self.topics().publish(merger, Limit::PublishedRecords.get());
             records += published;
-            if published < RECORDS_PER_LOCK && !is_large {
+            if !Limit::PublishedRecords.is_reached_by(published) && !is_large {
                 break;
             }
-            if is_large || records % RECORDS_PER_YIELD < RECORDS_PER_LOCK {
+            if is_large || records % RECORDS_PER_YIELD < Limit::PublishedRecords.get() {
                 self.watcher_ready.notify_one();
                 yield_now().await;
             }

@@ -3,12 +3,9 @@
 //! While there are few topics, the shards omit other changes from their pages. A new topic may need some that the
 //! merge has skipped already. The merge then releases nothing more, and is rewound.
 
-use trandb_engine::{ChangeMerger, Prefixes};
+use trandb_engine::{ChangeMerger, Limit, Prefixes};
 
 use super::selection::{Prefix, shared_bytes};
-
-/// The most topics that a filter has. A shard compares each changed key with all of them.
-const TOPICS_MAX: usize = 8;
 
 /// The rounds after a new topic that have no filter. A record takes two rounds, so the feed advances however often
 /// topics appear.
@@ -57,7 +54,7 @@ impl Filter {
                 merger.rewind();
                 *self = Self::default();
             }
-            Self::Off { rounds_left: 0 } if topics.len() <= TOPICS_MAX => {
+            Self::Off { rounds_left: 0 } if !Limit::FilterTopics.is_exceeded_by(topics.len()) => {
                 *self = Self::On(topics.map(|topic| shared_bytes(topic).to_vec()).collect());
             }
             Self::Off { rounds_left } => *rounds_left = rounds_left.saturating_sub(1),

@@ -15,7 +15,7 @@ use trandb_common::{
     wire::full_watch::{FullChange, FullChangeOp, FullEvent, FullTransaction},
 };
 use trandb_engine::{
-    ChangeMerger, Command, Cursor, KeyChange, LogTime, MergedRecord, ShardId, Stamp,
+    ChangeMerger, Command, Cursor, KeyChange, Limit, LogTime, MergedRecord, ShardId, Stamp,
 };
 
 use super::{
@@ -31,7 +31,6 @@ use super::{
 use crate::{Shards, shards::in_one_layout, transactions::TransactionContext};
 
 /// The size of an event with several transactions. A mirror commits several events at once.
-const EVENT_CHANGES_MAX: usize = 256;
 const EVENT_BYTES_MAX: usize = 256 * 1024;
 
 /// The pause after a round that has reached the ends of the logs, so that the next one finds a batch.
@@ -153,7 +152,8 @@ impl<S: Shards> FullWatcher<S> {
                     self.times.forget(&change.key);
                 }
                 let size = (self.size.0 + changes.len(), self.size.1 + bytes);
-                let is_full = size.0 > EVENT_CHANGES_MAX || size.1 > EVENT_BYTES_MAX;
+                let is_full =
+                    Limit::FullEventChanges.is_exceeded_by(size.0) || size.1 > EVENT_BYTES_MAX;
                 let full_event =
                     (is_full && !self.transactions.is_empty()).then(|| self.take_event());
                 self.cursor.set(shard, record.stamp());
@@ -181,7 +181,7 @@ impl<S: Shards> FullWatcher<S> {
 
     /// Fills the next event up with renewals of the keys of sessions.
     fn add_renewals(&mut self) {
-        let room = EVENT_CHANGES_MAX.saturating_sub(self.size.0);
+        let room = Limit::FullEventChanges.get().saturating_sub(self.size.0);
         let renewals = iter::from_fn(|| self.times.next_renewal(&self.cursor)).take(room);
         let to_change = |(key, left)| {
             let mut change = FullChange::new(FullChangeOp::Ttl, key, None);

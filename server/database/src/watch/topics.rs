@@ -8,7 +8,7 @@ use std::{
 
 use tokio::sync::oneshot;
 use trandb_engine::{
-    ChangeMerger, Cursor, KeyChange, MergedRecord, Prefixes, ShardId, prefixes_of,
+    ChangeMerger, Cursor, KeyChange, Limit, MergedRecord, Prefixes, ShardId, prefixes_of,
 };
 
 use super::{
@@ -17,10 +17,7 @@ use super::{
     selection::{KEY_END, Prefix, selects},
 };
 
-/// Memory for the events of all topics, in bytes.
-const EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// The least part of that memory that the feed of one shard has, in bytes.
+/// The least part of the [memory for events](Limit::TopicBytes) that the feed of one shard has, in bytes.
 const SHARD_EVENT_BYTES_MIN: usize = 64 * 1024;
 
 /// Memory of an event beside its text and its cursor, in bytes.
@@ -28,9 +25,6 @@ const EVENT_OVERHEAD_BYTES: usize = 160;
 
 /// The text after which the feed lets other tasks have the thread, in bytes.
 const PUBLISHED_BYTES_MAX: usize = 1024 * 1024;
-
-/// The size at which a delivery ends, in bytes. Its last event may exceed it.
-const DELIVERY_BYTES: usize = 16 * 1024;
 
 /// The number of waiting topics, or of waiting watchers of one topic, beyond which they are a crowd.
 const CROWD: usize = 16;
@@ -170,7 +164,8 @@ impl Topics {
 
     fn bytes_max(&self) -> usize {
         let feeds = self.shards.map_or(1, |shards| usize::from(shards.get()));
-        SHARD_EVENT_BYTES_MIN.max(EVENT_BYTES_MAX / feeds)
+        let all = Limit::TopicBytes.get();
+        SHARD_EVENT_BYTES_MIN.max(all / feeds).min(all)
     }
 
     /// See [`Filter::begin_round`].
@@ -224,7 +219,7 @@ impl Topics {
         let mut bytes = 0;
         for (prefix, first) in self.topics_of(&changes) {
             // Further events would only displace the earlier ones of the record.
-            if bytes > EVENT_BYTES_MAX {
+            if Limit::TopicBytes.is_exceeded_by(bytes) {
                 self.leave_to_logs(&prefix, cursor);
                 continue;
             }
@@ -363,7 +358,7 @@ impl Topics {
                 output.extend_from_slice(&event.text[..event.data_bytes]);
                 event::write_id(&mut output, cursor);
             }
-            if output.len() >= DELIVERY_BYTES {
+            if Limit::DeliveryBytes.is_reached_by(output.len()) {
                 break;
             }
         }

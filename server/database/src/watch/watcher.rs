@@ -8,7 +8,7 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use trandb_common::limits::WATCH_HEARTBEAT;
-use trandb_engine::{ChangeMerger, Cursor};
+use trandb_engine::{ChangeMerger, Cursor, Limit};
 
 use super::{
     WatchError,
@@ -21,9 +21,8 @@ use super::{
 };
 use crate::Shards;
 
-/// The rounds and the output, in bytes, after which a watcher that catches up lets others have their turn.
+/// The rounds after which a watcher that catches up lets others have their turn.
 const CATCH_UP_ROUNDS: usize = 4;
-const CATCH_UP_BYTES: usize = 512 * 1024;
 
 /// Reading a record from the logs takes about as long as sending this many bytes.
 const RECORD_COST_BYTES: usize = 200;
@@ -159,7 +158,7 @@ impl<S: Shards> Watcher<S> {
         let mut merger = ChangeMerger::new(self.cursor.clone());
         let (mut output, mut rounds, mut records) = (Vec::new(), 0, 0);
         let mut end = RoundEnd::Open;
-        while output.len() < CATCH_UP_BYTES && end == RoundEnd::Open {
+        while !Limit::CatchUpBytes.is_reached_by(output.len()) && end == RoundEnd::Open {
             if let Some((_, record)) = merger.release() {
                 if event::write_changes(&mut output, &record, &self.prefix) {
                     event::write_id(&mut output, merger.cursor());

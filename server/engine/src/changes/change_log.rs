@@ -18,18 +18,12 @@ use std::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use trandb_common::{Key, Value, Version};
 
-use crate::{AttemptId, LogTime, ShardId, Stamp};
-
-/// The usual size of a page, in bytes of memory.
-pub(crate) const PAGE_BYTES: u64 = 128 * 1024;
+use crate::{AttemptId, Limit, LogTime, ShardId, Stamp};
 
 /// Memory of a record beside its changes, in bytes.
 const RECORD_BYTES: u64 = 160;
 /// Memory of a change beside its key and value, in bytes.
 const CHANGE_BYTES: u64 = 96;
-
-/// The latest records, among which a search begins. Most readers are that close to the end.
-const RECENT_RECORDS: usize = 64;
 
 /// A change of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -377,7 +371,7 @@ impl ChangeLog {
     }
 
     fn position(&self, stamp: Stamp) -> Option<usize> {
-        let mut recent = self.records.iter().rev().take(RECENT_RECORDS);
+        let mut recent = Limit::RecentRecords.take(self.records.iter().rev());
         if let Some(later) = recent.position(|record| record.stamp == stamp) {
             return Some(self.records.len() - 1 - later);
         }

@@ -17,9 +17,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::change_log::{PAGE_BYTES, RecordKind};
+use super::change_log::RecordKind;
 use crate::{
-    AttemptId, ChangePage, ChangeRecord, KeyChange, Layout, Prefixes, Query, ShardId, Stamp,
+    AttemptId, ChangePage, ChangeRecord, KeyChange, Layout, Limit, Prefixes, Query, ShardId, Stamp,
 };
 
 /// A position in the merged stream: the last record of each shard that lies before it.
@@ -213,7 +213,8 @@ impl ChangeMerger {
     pub fn next_query(&self, shard: ShardId, prefixes: Option<&Prefixes>) -> Query {
         let queue = &self.queues[self.cursor.index_of(shard)];
         let queued = queue.records.iter().map(MergedRecord::bytes);
-        let (after, bytes) = (queue.fetched, PAGE_BYTES.saturating_sub(queued.sum()));
+        let page_bytes = Limit::ChangePageBytes.get() as u64;
+        let (after, bytes) = (queue.fetched, page_bytes.saturating_sub(queued.sum()));
         match prefixes.cloned() {
             prefixes if self.cursor.only.is_some() => Query::OwnChanges {
                 after,

@@ -5,9 +5,10 @@
 //! the repeats of a transaction, and hands its record on in a split.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::limits::RETAINED_RESULT_BYTES_MAX;
 
-use crate::{FailedCheck, FailedPredicate, MutationError, Slot, transactions::range::ITEM_BYTES};
+use crate::{
+    FailedCheck, FailedPredicate, Limit, MutationError, Slot, transactions::range::ITEM_BYTES,
+};
 
 /// The records for which a node has memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -93,13 +94,13 @@ impl Failure {
         }
     }
 
-    /// Drops the failed checks beyond [`RETAINED_RESULT_BYTES_MAX`].
+    /// Drops the failed checks beyond [`Limit::RetainedResultBytes`].
     pub(crate) fn truncated(mut self) -> Self {
         if let Self::Conflict(failed, _) = &mut self {
             let mut bytes = 0;
             failed.retain(|check| {
                 bytes += check_bytes(check);
-                bytes <= RETAINED_RESULT_BYTES_MAX
+                !Limit::RetainedResultBytes.is_exceeded_by(bytes)
             });
             failed.shrink_to_fit();
         }

@@ -26,7 +26,7 @@ use std::{
 use trandb_common::{Key, Value};
 
 use crate::{
-    Command, Decisions, LockMode, LogTime, Precheck, Shard, TransactionOps, ValidTransaction,
+    Command, Decisions, Limit, LockMode, LogTime, Precheck, Shard, TransactionOps, ValidTransaction,
 };
 
 /// The longest wait of a `Prepare`. Its attempt holds no locks while it waits.
@@ -35,9 +35,6 @@ pub(crate) const PREPARE_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The longest wait of a `Commit`. A `Commit` waits for one lock holder. A holder that takes longer has lost its
 /// coordinator or its home.
 pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_millis(100);
-
-/// The most requests that wait at one gate. Further ones do not wait.
-const WAITING_MAX: usize = 256;
 
 /// The most operations of a transaction that uses gates. Each change at a gate looks at all keys that wait there.
 const OPERATIONS_MAX: usize = 16;
@@ -123,7 +120,7 @@ impl<T> Gate<T> {
             self.decisions.insert_all(decisions);
         }
         let is_small = !matches!(&request, GateRequest::Read(keys) if keys.len() > OPERATIONS_MAX);
-        let may_wait = is_small && self.waiting.len() < WAITING_MAX;
+        let may_wait = is_small && !Limit::GateWaiters.is_reached_by(self.waiting.len());
         let until = now.after(wait * may_wait.into());
         self.waiting.push(Waiting {
             request,

@@ -17,9 +17,9 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, limits::LOCK_QUEUE_BYTES_MAX, predicate::Predicates};
+use trandb_common::{Key, KeyRange, predicate::Predicates};
 
-use crate::{AttemptId, LogTime, TransactionId};
+use crate::{AttemptId, Limit, LogTime, TransactionId};
 
 /// Memory of a request beside its keys, in bytes. It is generous, so that the queue has few requests.
 const REQUEST_BYTES: u64 = 2048;
@@ -150,7 +150,7 @@ impl LockQueue {
     }
 
     fn drop_excess(&mut self) {
-        while self.bytes > LOCK_QUEUE_BYTES_MAX
+        while Limit::LockQueueBytes.is_exceeded_by(self.bytes)
             && let Some((&youngest, _)) = self.requests.last_key_value()
         {
             self.remove(youngest);
@@ -330,7 +330,7 @@ mod tests {
         let mut queue = LockQueue::default();
         for since in (1..5_000).chain([0]) {
             queue.insert(&request(since, Exclusive), EXPIRES);
-            assert!(queue.bytes() <= LOCK_QUEUE_BYTES_MAX);
+            assert!(!Limit::LockQueueBytes.is_exceeded_by(queue.bytes()));
         }
         let kept: Vec<_> = queue.requests.keys().copied().collect();
         assert!(kept.len() > 1_000, "{}", kept.len());

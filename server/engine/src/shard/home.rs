@@ -9,12 +9,12 @@
 
 use std::sync::Arc;
 
-use trandb_common::{limits::RETAINED_RESULT_BYTES_MAX, mutation::INTEGER_BYTES_MAX};
+use trandb_common::mutation::INTEGER_BYTES_MAX;
 
 use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Commit, Digest, Extension, FailedCheck, FailedPredicate, FinalizedPart, Forget,
-    HomeDecision, LogTime, Mutation, OutcomeNote, PartResults, PartVersions, Refusal, Reply,
+    HomeDecision, Limit, LogTime, Mutation, OutcomeNote, PartResults, PartVersions, Refusal, Reply,
     ReplyExtension, Resolve, ResolveScope, TransactionId, TransactionOps, TransactionStatus,
     UnfinalizedCommit, VersionedValue,
     changes::change_log::RecordKind,
@@ -274,7 +274,9 @@ impl Shard {
         };
         let all: Arc<[_]> = others.iter().cloned().chain([own]).collect();
         let bytes = results_bytes(&all);
-        if bytes <= RETAINED_RESULT_BYTES_MAX && self.outcomes.has_room_for_results(bytes) {
+        if !Limit::RetainedResultBytes.is_exceeded_by(bytes)
+            && self.outcomes.has_room_for_results(bytes)
+        {
             self.outcomes.set_results(commit.transaction, all);
         }
     }

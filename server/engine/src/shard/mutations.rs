@@ -8,13 +8,10 @@ use trandb_common::{Key, Value, Version, limits::TRANSACTION_BYTES_MAX};
 
 use super::Shard;
 use crate::{
-    AttemptId, KeyChange, LogTime, Mutation, MutationError, Refusal, Reply, TimedWrite,
+    AttemptId, KeyChange, Limit, LogTime, Mutation, MutationError, Refusal, Reply, TimedWrite,
     TransactionOps, VersionedValue, changes::change_log::RecordKind, commands::command::read_bytes,
     store::entry::Entry,
 };
-
-/// The number of deadline changes that a shard remembers. An optimistic read retries if more happen while it runs.
-const RETIMED_MAX: usize = 64;
 
 /// The entry that a write leaves.
 pub(super) struct NewEntry {
@@ -59,8 +56,12 @@ impl Shard {
             }
             Mutation::Update { key, update, .. } => {
                 let old = self.entries.get(key);
+                let value = update.apply(old.map(Entry::to_value).as_ref())?;
+                if Limit::AppendedValueBytes.is_exceeded_by(value.len()) {
+                    return Err(MutationError::ValueTooLarge);
+                }
                 NewEntry {
-                    value: update.apply(old.map(Entry::to_value).as_ref())?,
+                    value,
                     counter,
                     deadline: old.and_then(|old| old.deadline).or(deadline),
                 }
@@ -171,7 +172,7 @@ impl Shard {
 
     /// Lets optimistic reads of ranges notice that the deadline of `key` has changed.
     fn note_retimed(&mut self, key: &Key) {
-        if self.retimed.len() == RETIMED_MAX
+        if Limit::RetimedKeys.is_reached_by(self.retimed.len())
             && let Some((counter, _)) = self.retimed.pop_front()
         {
             self.newest_removed = self.newest_removed.max(counter);

@@ -12,21 +12,18 @@ use std::{
 
 use trandb_common::{
     Key, KeyRange, Version,
-    limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
+    limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX},
     mutation::parse_integer,
     predicate::{Predicates, RangeCheck, ValueTest},
 };
 
 use super::Shard;
 use crate::{
-    AttemptId, Extension, FailedPredicate, LogTime, Mutation, PartSize, RangeObservation, Refusal,
-    Reply, ReplyExtension, TransactionOps, Unsettled, Withheld,
+    AttemptId, Extension, FailedPredicate, Limit, LogTime, Mutation, PartSize, RangeObservation,
+    Refusal, Reply, ReplyExtension, TransactionOps, Unsettled, Withheld,
     store::{entry::Entry, generations::in_order},
     transactions::{
-        range::{
-            self, OUTLINED_VALUE_BYTES_MAX, PAGE_BYTES_MAX, PageShare, RangePart, RangeSum,
-            entry_hash, row_bytes,
-        },
+        range::{self, PageShare, RangePart, RangeSum, entry_hash, row_bytes},
         size_check,
     },
 };
@@ -71,11 +68,11 @@ impl Shard {
     ) -> Vec<Key> {
         let due = ranges.clone().flat_map(|range| self.search_due(range, now));
         let due: BTreeMap<_, _> = due.map(|entry| (entry.key, entry)).collect();
-        let first = due.into_values().take(TRANSACTION_OPERATIONS_MAX);
+        let first = Limit::DueKeys.take(due.into_values());
         first.map(Entry::to_key).collect()
     }
 
-    /// Returns due entries of `range`, among them the first [`TRANSACTION_OPERATIONS_MAX`] in byte order.
+    /// Returns due entries of `range`, among them the first [`Limit::DueKeys`] in byte order.
     ///
     /// A large range may have few due keys, and the shard may have very many outside the range. So the search scans the
     /// due entries and the range alternately, and uses the scan that ends first.
@@ -87,7 +84,7 @@ impl Shard {
             let next = in_range
                 .get_or_insert_with(|| self.entries_in(range))
                 .next();
-            match next.filter(|_| by_key.len() < TRANSACTION_OPERATIONS_MAX) {
+            match next.filter(|_| !Limit::DueKeys.is_reached_by(by_key.len())) {
                 Some(entry) => by_key.extend(entry.is_due(now).then_some(entry)),
                 None => return by_key,
             }
@@ -104,7 +101,7 @@ impl Shard {
     ) -> Option<AttemptId> {
         let due = self.due_in(&predicates.ranges(), self.steady_time());
         let holder = self.expire(predicates.keys().chain(&due));
-        holder.or((due.len() == TRANSACTION_OPERATIONS_MAX).then_some(attempt))
+        holder.or(Limit::DueKeys.is_reached_by(due.len()).then_some(attempt))
     }
 
     /// The attempt whose locks keep `attempt` from evaluating `predicates`, or from deleting their keys.
@@ -295,11 +292,13 @@ impl Shard {
                 groups += 1;
                 partition = self.partition_of(entry.key);
             }
-            let is_withheld = withheld.is_some() && entry.value.len() > OUTLINED_VALUE_BYTES_MAX;
+            let is_withheld =
+                withheld.is_some() && Limit::OutlinedValueBytes.is_exceeded_by(entry.value.len());
             let shown = if is_withheld { &[] } else { entry.value };
             let bytes = part.sum.bytes + row_bytes(entry.key, shown);
             whole_bytes += row_bytes(entry.key, entry.value);
-            let is_full = bytes > most.bytes || (share.is_some() && whole_bytes > PAGE_BYTES_MAX);
+            let is_full = bytes > most.bytes
+                || (share.is_some() && Limit::PageBytes.is_exceeded_by(whole_bytes));
             part.has_more =
                 taken.len() == most.keys || groups > most.groups || (is_full && !taken.is_empty());
             if part.has_more {
@@ -307,6 +306,9 @@ impl Shard {
             }
             part.sum.bytes = bytes;
             taken.push((entry, is_withheld));
+        }
+        if groups > most.groups {
+            Limit::PageSlackKeys.note_reached();
         }
         let is_oversized = part.has_more && share.is_none();
         part.sum.count = taken.len() as u64 + u64::from(is_oversized);

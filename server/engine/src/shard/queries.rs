@@ -4,11 +4,9 @@ use trandb_common::Key;
 
 use super::Shard;
 use crate::{
-    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, InDoubtAttempt, ListQuery,
+    ChangePage, ChangeRecord, Decisions, Expiries, FolderQuery, InDoubtAttempt, Limit, ListQuery,
     ListedEntry, LogTime, Mutation, Query, QueryReply, Stamp, Unresolved, Withheld,
-    changes::change_log::{PAGE_BYTES, RecordKind},
-    contention::locks::Lock,
-    store::entry::Entry,
+    changes::change_log::RecordKind, contention::locks::Lock, store::entry::Entry,
 };
 
 /// Up to this many due entries, a read scans them without checking the size of its range.
@@ -54,7 +52,11 @@ impl Shard {
         let count = visible
             .filter(|entry| !self.has_expired(*entry, now))
             .count();
-        (count as u64, entries.next().map(Entry::to_key))
+        let next = entries.next().map(Entry::to_key);
+        if next.is_some() {
+            Limit::CountPartEntries.note_reached();
+        }
+        (count as u64, next)
     }
 
     /// Like [`list`](Self::list), with one key for each folder.
@@ -205,9 +207,11 @@ impl Shard {
             Query::Linked { after, attempts } => {
                 let log = log.filter(|log| log.after(*after).is_some())?;
                 let records = attempts.iter().map(|attempt| log.linked(*attempt).cloned());
-                QueryReply::Linked(fill_page(records, PAGE_BYTES, |record| {
-                    record.as_ref().map_or(0, ChangeRecord::bytes)
-                }))
+                QueryReply::Linked(fill_page(
+                    records,
+                    Limit::ChangePageBytes.get() as u64,
+                    |record| record.as_ref().map_or(0, ChangeRecord::bytes),
+                ))
             }
             Query::Unchanged { after, range, last } => {
                 let is_selected = |key: &Key| {
@@ -279,6 +283,9 @@ fn fill_page<T>(items: impl Iterator<Item = T>, bytes: u64, size: impl Fn(&T) ->
     let mut taken = 0;
     let has_room = |item: &T| {
         let has_room = taken < bytes;
+        if !has_room {
+            Limit::ChangePageBytes.note_reached();
+        }
         taken += size(item);
         has_room
     };

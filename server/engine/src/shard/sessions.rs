@@ -10,23 +10,20 @@ use std::{
 
 use trandb_common::{
     Key, SessionId,
-    limits::{RANGE_KEYS_MAX, SESSION_KEYS_MAX},
+    limits::RANGE_KEYS_MAX,
     predicate::{Predicates, ValueTest},
 };
 
 use super::Shard;
 use crate::{
-    AttemptId, Check, Extension, ListQuery, ListedEntry, LogTime, Mutation, MutationError, Refusal,
-    Renewals, Reply, SessionCommand, SessionQuery, SessionReply, SessionState, SessionStep,
-    TransactionOps, store::entry::Entry,
+    AttemptId, Check, Extension, Limit, ListQuery, ListedEntry, LogTime, Mutation, MutationError,
+    Refusal, Renewals, Reply, SessionCommand, SessionQuery, SessionReply, SessionState,
+    SessionStep, TransactionOps, store::entry::Entry,
 };
 
 /// The most keys of a session in a command that is not [accounted](crate::Command::Accounted). Replicas of earlier
 /// releases have this limit, and must decide alike.
 const LEGACY_SESSION_KEYS_MAX: usize = 1024;
-
-/// The number of sessions and keys after which a page of renewals ends.
-const RENEWALS_PAGE: usize = 2_048;
 
 /// A long key counts as one more item of a renewal page for each multiple of this size, in bytes.
 const RENEWAL_KEY_BYTES: usize = 128;
@@ -100,7 +97,7 @@ impl Shard {
         part: &TransactionOps,
     ) -> impl FnMut(&Key, SessionId) -> bool {
         let keys_max = match self.outcomes.room {
-            Some(_) => SESSION_KEYS_MAX,
+            Some(_) => Limit::SessionKeys.get(),
             None => LEGACY_SESSION_KEYS_MAX,
         };
         let mut added = BTreeMap::<SessionId, usize>::new();
@@ -113,6 +110,7 @@ impl Shard {
             *added += 1;
             let excess = (self.members.count(session) + *added).saturating_sub(keys_max);
             excess == 0 || {
+                Limit::SessionKeys.note_reached();
                 let leaving =
                     leaving.get_or_insert_with(|| self.count_leaving_keys(predicates, part));
                 leaving.get(&session).is_some_and(|count| excess <= *count)
@@ -283,7 +281,7 @@ impl Shard {
                     entry.and_then(|entry| self.with_session_deadline(entry, now).deadline);
                 keys.extend(deadline.map(|deadline| (key.clone(), now.ms_until(deadline))));
             }
-            if visited >= RENEWALS_PAGE {
+            if Limit::RenewalsPage.is_reached_by(visited) {
                 return SessionReply::Renewals(keys, Some(session));
             }
         }

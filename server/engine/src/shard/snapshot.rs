@@ -30,8 +30,8 @@ use twox_hash::XxHash3_64;
 
 use super::{Shard, backup::RunningBackup, split::Splits, views::View};
 use crate::{
-    AttemptId, ChangeRecord, LockRequest, LockTable, LogTime, OutcomeNote, PartResults, Stamp,
-    Ticket, VersionedValue,
+    AttemptId, ChangeRecord, Limit, LockRequest, LockTable, LogTime, OutcomeNote, PartResults,
+    Stamp, Ticket, VersionedValue,
     changes::change_log::ChangeLog,
     commands::split::MovedOutcome,
     contention::{lock_queue::ReservedRange, locks::Lock},
@@ -237,6 +237,7 @@ impl Shard {
                 _ => {}
             }
             if chunk.len() >= bytes {
+                Limit::DiskChunkBytes.is_reached_by(chunk.len());
                 break;
             }
         }

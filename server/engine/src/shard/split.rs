@@ -7,16 +7,13 @@ use trandb_common::{Key, Partitioning, SessionId, Version};
 
 use super::{Shard, uncount};
 use crate::{
-    AttemptId, LogTime, Refusal, Reply, Share, Split, SplitCommand, SplitStage, TransactionId,
-    changes::change_log::RecordKind, store::entry::Entry,
+    AttemptId, Limit, LogTime, Refusal, Reply, Share, Split, SplitCommand, SplitStage,
+    TransactionId, changes::change_log::RecordKind, store::entry::Entry,
 };
 
 /// The age up to which a snapshot delays the sweep of leftovers, and the longest delay by a backup. A snapshot that was
 /// abandoned thus delays a resharding once, and not at each shard.
 pub(super) const READERS_WAIT_MAX: Duration = Duration::from_mins(10);
-
-/// The entries that one command examines or deletes. Their shard is locked for about a millisecond.
-pub(super) const STEP_ENTRIES: usize = 1024;
 
 /// The number of expiring entries that one command checks for leftovers. The check takes a few milliseconds.
 const SHELVING_STEP_ENTRIES: usize = 65_536;
@@ -398,7 +395,7 @@ impl Shard {
                 self.discard(key);
             }
         }
-        leftovers.after = keys.into_iter().nth(STEP_ENTRIES - 1);
+        leftovers.after = keys.into_iter().nth(Limit::SplitStepEntries.get() - 1);
         self.splits.leftovers = leftovers.after.is_some().then_some(leftovers);
         Reply::Ack
     }
@@ -412,22 +409,27 @@ impl Shard {
         let records: Vec<_> = self
             .outcomes
             .records_after(after)
-            .take(STEP_ENTRIES)
+            .take(Limit::SplitStepEntries.get())
             .collect();
         let moved = records.iter().filter(|(_, record)| {
             self.share()
                 .is_some_and(|share| record.has_left(share, &self.partitioning))
         });
-        let last = records.get(STEP_ENTRIES - 1).map(|(id, _)| **id);
+        let last = records
+            .get(Limit::SplitStepEntries.get() - 1)
+            .map(|(id, _)| **id);
         (moved.map(|(id, _)| **id).collect(), last)
     }
 
-    /// The keys of the next [`STEP_ENTRIES`] entries, leftovers included.
+    /// The keys of the next [`Limit::SplitStepEntries`] entries, leftovers included.
     pub(super) fn keys_after(&self, after: Option<&Key>) -> Vec<Key> {
         let entries = self
             .entries
             .iter_from(after.map_or("", Key::as_str), after.is_none());
-        entries.take(STEP_ENTRIES).map(Entry::to_key).collect()
+        Limit::SplitStepEntries
+            .take(entries)
+            .map(Entry::to_key)
+            .collect()
     }
 
     /// Removes an entry that no reader sees.
@@ -451,7 +453,7 @@ mod tests {
     #[test]
     fn search_for_due_keys_passes_no_leftovers() {
         let mut shard = Shard::new(1);
-        for number in 0..4 * STEP_ENTRIES {
+        for number in 0..4 * Limit::SplitStepEntries.get() {
             let key = Key::new(&number.to_string()).expect("legal");
             let _ = shard.apply(&Command::Write(Box::new(TimedWrite {
                 mutation: Mutation::put(key, Value::default(), "1".parse().ok()),

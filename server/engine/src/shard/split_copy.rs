@@ -15,10 +15,11 @@ use trandb_common::{Key, Partitioning, SessionId, Version, limits::SNAPSHOT_WATC
 
 use super::{
     Shard,
-    split::{Incoming, Outgoing, READERS_WAIT_MAX, STEP_ENTRIES},
+    split::{Incoming, Outgoing, READERS_WAIT_MAX},
 };
 use crate::{
-    AttemptId, ChangeRecord, Command, PageNotes, Reply, Share, SplitPage, Stamp, TransactionId,
+    AttemptId, ChangeRecord, Command, Limit, PageNotes, Reply, Share, SplitPage, Stamp,
+    TransactionId,
     changes::change_log::{ChangeLog, RecordKind},
     commands::split::{Handover, MovedEntry, MovedOutcome},
     store::{
@@ -28,9 +29,6 @@ use crate::{
     },
     transactions::outcomes::Record,
 };
-
-/// The size at which a page ends, in bytes of memory. Its last item may exceed it.
-const PAGE_BYTES: u64 = 512 * 1024;
 
 /// The progress of a run at the replica that reads its pages.
 #[derive(Debug, Clone)]
@@ -167,9 +165,9 @@ impl Shard {
             return;
         };
         let keys = self.keys_after(last.as_ref());
-        let is_end = keys.len() < STEP_ENTRIES;
+        let is_end = keys.len() < Limit::SplitStepEntries.get();
         for key in keys {
-            if page.bytes >= PAGE_BYTES {
+            if Limit::SplitPageBytes.is_reached_by(page.bytes) {
                 return;
             }
             if copy.moving.contains(key.as_bytes(), &self.partitioning) {
@@ -199,7 +197,9 @@ impl Shard {
             return;
         };
         for (count, (transaction, record)) in self.outcomes.records_after(*last).enumerate() {
-            if count == STEP_ENTRIES || page.bytes >= PAGE_BYTES {
+            if count == Limit::SplitStepEntries.get()
+                || Limit::SplitPageBytes.is_reached_by(page.bytes)
+            {
                 return;
             }
             if record.may_belong_to(copy.moving, &self.partitioning) {
@@ -211,7 +211,7 @@ impl Shard {
     }
 
     fn drain_into(&self, page: &mut SplitPage, copy: &mut SplitCopy) {
-        while page.bytes < PAGE_BYTES {
+        while !Limit::SplitPageBytes.is_reached_by(page.bytes) {
             if let Some(key) = copy.keys.pop_first() {
                 self.add_entry(page, key);
             } else if let Some(transaction) = copy.outcomes.pop_first() {
@@ -293,7 +293,11 @@ impl Shard {
         for key in self.keys_after(None) {
             self.discard(&key);
         }
-        let outcomes = self.outcomes.records().keys().take(STEP_ENTRIES);
+        let outcomes = self
+            .outcomes
+            .records()
+            .keys()
+            .take(Limit::SplitStepEntries.get());
         for transaction in outcomes.copied().collect::<Vec<_>>() {
             self.outcomes.remove(transaction);
         }

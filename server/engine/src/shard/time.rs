@@ -21,12 +21,9 @@
 //! each. A single command adds fewer, so they cannot accumulate. An idle shard gets few commands, and its expired
 //! records take room from other shards. So an accounted `Forget`, which comes every second, removes many more.
 
-use crate::LogTime;
+use crate::{Limit, LogTime};
 
 use super::Shard;
-
-/// The number of expired attempts, and of expired outcomes, that one command removes.
-const EXPIRED_PER_COMMAND_MAX: usize = 64;
 
 /// The most expired attempts, and the most expired outcomes, that an accounted `Forget` removes. The removal locks the
 /// shard for some milliseconds.
@@ -68,8 +65,10 @@ impl Shard {
     }
 
     fn remove_expired_records(&mut self, count: usize) {
+        let before = self.outcomes.records().len();
         self.attempts.remove_expired(self.clock, count);
         self.outcomes.remove_expired(self.steady_time(), count);
+        Limit::ExpiredRecords.is_reached_by(before - self.outcomes.records().len());
     }
 
     /// Advances log time and removes what has expired.
@@ -78,7 +77,7 @@ impl Shard {
             *skipped_ms += now.0.saturating_sub(self.clock.0);
         }
         self.clock = self.clock.max(now);
-        self.remove_expired_records(EXPIRED_PER_COMMAND_MAX);
+        self.remove_expired_records(Limit::ExpiredRecords.get());
         self.lock_queue.remove_expired(self.clock);
         self.end_expired_backup();
         self.end_expired_freeze();

@@ -20,19 +20,13 @@ use trandb_common::{
 };
 use twox_hash::XxHash3_128;
 
-use crate::{FailedPredicate, VersionedValue};
+use crate::{FailedPredicate, Limit, VersionedValue};
 
 /// The size that a result has beside its key and value, in bytes.
 pub(crate) const ITEM_BYTES: u64 = 64;
 
 /// The size of the largest page, in bytes. Any one entry fits.
 pub(crate) const PAGE_BYTES_MAX: u64 = (VALUE_BYTES_MAX + KEY_BYTES_MAX) as u64 + ITEM_BYTES;
-
-/// The largest value that an outline has, in bytes.
-pub(crate) const OUTLINED_VALUE_BYTES_MAX: usize = 4 * 1024;
-
-/// The keys that a shard returns beyond twice its share of a page, so that small pages are full too.
-const PAGE_SLACK_KEYS: usize = 16;
 
 /// The figures of a range, in one shard or several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -153,11 +147,12 @@ impl PageShare {
 
 /// The share of one of `shards` in a page of `limit` keys.
 pub(crate) fn share_of_page(limit: usize, shards: NonZeroU16) -> PageShare {
-    let bytes = 2 * PAGE_BYTES_MAX / u64::from(shards.get());
+    let page_bytes = Limit::PageBytes.get() as u64;
+    let bytes = 2 * page_bytes / u64::from(shards.get());
     PageShare {
         keys: limit,
-        groups: 2 * limit / usize::from(shards.get()) + PAGE_SLACK_KEYS,
-        bytes: bytes.min(PAGE_BYTES_MAX),
+        groups: 2 * limit / usize::from(shards.get()) + Limit::PageSlackKeys.get(),
+        bytes: bytes.min(page_bytes),
     }
 }
 
@@ -170,7 +165,9 @@ pub(crate) fn share_of_view_page(limit: usize, shards: NonZeroU16) -> PageShare 
         limit / usize::from(shards.get()),
     );
     PageShare {
-        groups: share.groups.min(mean + 4 * mean.isqrt() + PAGE_SLACK_KEYS),
+        groups: share
+            .groups
+            .min(mean + 4 * mean.isqrt() + Limit::PageSlackKeys.get()),
         ..share
     }
 }
@@ -219,7 +216,7 @@ pub(crate) fn oversized(predicates: &Predicates, sums: &[RangeSum]) -> Option<us
 pub(crate) fn read_bytes(predicates: &Predicates, sums: &[RangeSum]) -> u64 {
     let sums = sums.iter().skip(predicates.range_checks.len());
     let bytes = |(read, sum): (&RangeRead, &RangeSum)| match read.limit {
-        Some(_) => sum.bytes.min(PAGE_BYTES_MAX),
+        Some(_) => sum.bytes.min(Limit::PageBytes.get() as u64),
         None => sum.bytes,
     };
     predicates.range_reads.iter().zip(sums).map(bytes).sum()
@@ -283,7 +280,7 @@ impl Page {
         let (mut rows, mut bytes, mut has_more) = (Vec::with_capacity(all.len()), 0, false);
         for (row, precedes_withheld) in all {
             bytes += withheld.row_bytes(&row);
-            if read.limit.is_some() && bytes > PAGE_BYTES_MAX {
+            if read.limit.is_some() && Limit::PageBytes.is_exceeded_by(bytes) {
                 has_more = true;
                 break;
             }

@@ -13,9 +13,9 @@ use std::{
 };
 
 use anyhow::Context as _;
-use tokio::{sync::Mutex, task::spawn_blocking, time::sleep};
+use tokio::{sync::Mutex, time::sleep};
 use tracing::{info, warn};
-use trandb_database::clock::Clock;
+use trandb_database::{clock::Clock, task::run_blocking};
 use trandb_engine::LogTime;
 use trandb_storage::DataDir;
 
@@ -94,8 +94,7 @@ impl DurableClock {
         }
         let inner = Arc::clone(&self.inner);
         let mut is_failing = Arc::clone(&inner.storing).lock_owned().await;
-        // Fails only while the process exits.
-        let _ = spawn_blocking(move || inner.store_offset(&mut is_failing)).await;
+        run_blocking(move || inner.store_offset(&mut is_failing)).await;
     }
 }
 

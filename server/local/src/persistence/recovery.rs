@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use tracing::info;
 use trandb_common::Partitioning;
 use trandb_database::shards::founding_layout;
-use trandb_engine::{Command, Layout, LogTime, Shard, SnapshotRestorer};
+use trandb_engine::{Command, Layout, Limits, LogTime, Shard, SnapshotRestorer};
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalOptions, Position, Recovery, SnapshotReader, StreamId,
 };
@@ -348,7 +348,9 @@ fn replay_records(
         for (part, shards) in shards.chunks_mut(shards_each).enumerate() {
             let (sender, batches) = sync_channel(BATCHES_WAITING_MAX);
             let first = StreamId((part * shards_each) as u64);
-            let worker = scope.spawn(move || replay_batches(&batches, first, shards));
+            let replay = move || replay_batches(&batches, first, shards);
+            let limits = Limits::current();
+            let worker = scope.spawn(move || limits.apply_to(replay).0);
             workers.push((worker, sender, Batch::new()));
         }
         while let Some(record) = recovery.next_record()? {

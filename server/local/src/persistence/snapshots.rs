@@ -9,14 +9,11 @@ use tokio::{
 };
 use tracing::{debug, warn};
 use trandb_database::memory::MemoryBudget;
-use trandb_engine::SnapshotCursor;
+use trandb_engine::{Limit, SnapshotCursor};
 use trandb_storage::{JournalDriver, Position, SnapshotError, StreamId};
 
 use super::{CLOCK_RECORD_BYTES, ShardLog};
 use crate::slot::{Slot, SlotState};
-
-/// The size of a chunk, in bytes. Writes of the shard wait while one is copied, about 0.1 ms.
-const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The delay after a failed snapshot.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -100,7 +97,9 @@ impl SnapshotTask {
         loop {
             let chunk = self
                 .change(slot, |state| {
-                    state.shard.next_chunk(&mut cursor, CHUNK_BYTES)
+                    state
+                        .shard
+                        .next_chunk(&mut cursor, Limit::DiskChunkBytes.get())
                 })
                 .await;
             let Some(chunk) = chunk else {

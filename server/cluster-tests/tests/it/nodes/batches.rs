@@ -1,12 +1,9 @@
 //! Requests that a node sends to a leader together.
 
 use futures_util::future::join_all;
-use trandb_cluster::{
-    limits::BATCH_BYTES,
-    node::{RequestError, Router},
-};
+use trandb_cluster::node::{RequestError, Router};
 use trandb_common::{Key, Value};
-use trandb_engine::{Command, Condition, ReadReply, Reply};
+use trandb_engine::{Command, Condition, Limit, ReadReply, Reply};
 
 use super::cluster::{Cluster, SHARD, after};
 
@@ -36,7 +33,7 @@ async fn execute_all(router: &Router, commands: &[Command]) -> Vec<Result<Reply,
 /// The values exceed the size of one response, so the last reads are sent again.
 #[tokio::test(start_paused = true)]
 async fn each_request_gets_its_own_response() {
-    let size = |number| BATCH_BYTES / 8 + number;
+    let size = |number| Limit::BatchBytes.get() / 8 + number;
     let cluster = Cluster::new(3).run().await;
     for router in (0..3).map(|at| cluster.router(at)) {
         let puts: Vec<_> = (0..20).map(|number| put(number, size(number))).collect();

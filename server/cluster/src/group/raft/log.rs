@@ -30,12 +30,10 @@ use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
 };
+use trandb_engine::Limit;
 use trandb_storage::Position;
 
-use crate::{
-    group::{LogPosition, ReplicaId, StateMachine},
-    limits::APPEND_BYTES_MAX,
-};
+use crate::group::{LogPosition, ReplicaId, StateMachine};
 
 use super::{
     disk::{
@@ -484,7 +482,7 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
         let batch = inner.entries.range(from..to.max(from)).take_while(|entry| {
             let first = bytes == 0;
             bytes += entry_bytes::<S>(entry);
-            first || bytes <= APPEND_BYTES_MAX
+            first || !Limit::AppendBytes.is_exceeded_by(bytes)
         });
         Ok(batch.cloned().collect())
     }

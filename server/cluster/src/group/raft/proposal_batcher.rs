@@ -17,6 +17,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_database::task;
+use trandb_engine::Limit;
 
 use super::{
     Raft,
@@ -24,9 +25,6 @@ use super::{
     urgency::Urgency,
 };
 use crate::group::StateMachine;
-
-/// The length of the queue, and of a batch.
-const PROPOSALS_MAX: usize = 4_096;
 
 /// The longest wait for the batch in flight. A deposed leader may never learn its result, and must still
 /// redirect later proposals.
@@ -65,7 +63,7 @@ pub(super) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
 impl<S: StateMachine> ProposalBatcher<S> {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
     pub(super) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
-        let (sender, queue) = mpsc::channel(PROPOSALS_MAX);
+        let (sender, queue) = mpsc::channel(Limit::Proposals.get());
         task::spawn(run::<S>(raft, queue, urgency));
         Self(sender)
     }
@@ -96,7 +94,7 @@ async fn run<S: StateMachine>(
         let batch = taken
             .into_iter()
             .chain(iter::from_fn(|| queue.try_recv().ok()));
-        let (proposals, responders): (Vec<_>, _) = batch.take(PROPOSALS_MAX).unzip();
+        let (proposals, responders): (Vec<_>, _) = Limit::Proposals.take(batch).unzip();
         let Ok(results) = raft.write_batch(proposals).await else {
             return;
         };
@@ -114,7 +112,7 @@ async fn linger<S: StateMachine>(
     let raised = urgency.next_raise();
     let take = async {
         while !urgency.is_raised()
-            && taken.len() < PROPOSALS_MAX
+            && taken.len() < Limit::Proposals.get()
             && let Some(next) = queue.recv().await
             && S::may_linger(&taken.push_mut(next).0.0)
         {}
@@ -268,7 +266,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn proposals_beyond_the_queue_wait_for_a_later_batch() {
         let (raft, batcher) = start(vec![Duration::from_millis(1); 100]);
-        let numbers = 0..2 * PROPOSALS_MAX as u64;
+        let numbers = 0..2 * Limit::Proposals.get() as u64;
         let spawn = |number| tokio::spawn(write(Arc::clone(&batcher), number));
         let results: Vec<_> = numbers.clone().map(spawn).collect();
         for (number, result) in numbers.zip(results) {
@@ -276,7 +274,7 @@ mod tests {
         }
         let batches = raft.batches.lock().expect("no panic");
         let longest = batches.iter().map(|(_, numbers)| numbers.len()).max();
-        assert_eq!(longest, Some(PROPOSALS_MAX));
+        assert_eq!(longest, Some(Limit::Proposals.get()));
     }
 
     /// Proposes a `Finalize`, and runs `then` after 3 ms. Returns the milliseconds until its batch, and the batch.

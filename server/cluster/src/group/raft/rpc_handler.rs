@@ -96,7 +96,8 @@ async fn append<S: StateMachine>(
         .append_entries(request)
         .await
         .map_err(shutting_down)?;
-    if !matches!(result, Err(AppendError::HigherVote(_))) {
+    // A leader without a majority names no commit. A replica that hears only such a leader is cut off with it.
+    if committed.is_some() && !matches!(result, Err(AppendError::HigherVote(_))) {
         inner.leader_contact.record();
         inner.record_commit(leader, committed, arrived_at);
     }

@@ -1,10 +1,11 @@
 //! Writes the state to a snapshot file, which replaces the group's earlier records in the journal.
 
 use trandb_database::task::run_blocking;
+use trandb_engine::Limit;
 use trandb_storage::SnapshotError;
 
 use super::{Inner, snapshot_sender::EndSnapshotOnDrop, state_machine_store::snapshot_meta};
-use crate::{group::StateMachine, limits::DISK_CHUNK_BYTES};
+use crate::group::StateMachine;
 
 impl<S: StateMachine> Inner<S> {
     /// Returns `false` if the replica has no disk, is receiving a snapshot, or shuts down meanwhile.
@@ -28,9 +29,11 @@ impl<S: StateMachine> Inner<S> {
         let _end_on_drop = EndSnapshotOnDrop(&self.state_machine);
         let mut file = store.begin_snapshot(lock, header).await?;
         while !self.is_shut_down() {
-            let next = self
-                .state_machine
-                .update(|applied| applied.state.next_chunk(&mut cursor, DISK_CHUNK_BYTES));
+            let next = self.state_machine.update(|applied| {
+                applied
+                    .state
+                    .next_chunk(&mut cursor, Limit::DiskChunkBytes.get())
+            });
             let chunk = match next {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => return file.finish().await.map(|_| true),

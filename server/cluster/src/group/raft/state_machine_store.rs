@@ -22,16 +22,14 @@ use openraft::{
     storage::{EntryResponder, RaftStateMachine},
 };
 use trandb_database::task::run_blocking;
+use trandb_engine::Limit;
 
 use super::{
     disk::store::SnapshotFile,
     fingerprints::FingerprintHistory,
     types::{EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig},
 };
-use crate::{
-    group::{ReplicaId, StateMachine},
-    limits::APPLY_BATCH_MAX,
-};
+use crate::group::{ReplicaId, StateMachine};
 
 /// A snapshot with its state, or with its metadata alone.
 pub(super) type Snapshot<S> = openraft::Snapshot<LeaderTerm, Membership, Option<ReceivedState<S>>>;
@@ -257,9 +255,11 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
     where
         E: Stream<Item = Result<EntryResponder<TypeConfig<S>>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut entries = entries.ready_chunks(APPLY_BATCH_MAX);
+        let mut entries = entries.ready_chunks(Limit::ApplyBatch.get());
         while let Some(batch) = entries.next().await {
-            let batch = batch.into_iter().collect::<Result<Vec<_>, _>>()?;
+            let batch = Limit::ApplyBatch
+                .take(batch)
+                .collect::<Result<Vec<_>, _>>()?;
             let replies: Vec<_> = self.update(|applied| {
                 // A reply that nobody awaits is dropped at once: that of an append has the whole value.
                 let apply = |(entry, responder)| Some(applied.apply(&entry)).zip(responder);

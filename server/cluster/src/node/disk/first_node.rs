@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use trandb_engine::{Shard, ShardId};
+use trandb_engine::{Limit, Shard, ShardId};
 use trandb_storage::{Journal, SnapshotError};
 
 use super::{ENTRIES, SYNCED, write_commitment};
@@ -10,7 +10,6 @@ use crate::{
     bootstrap::{BootstrapPlan, Commitment, IncarnationId, InitialMember},
     group::{store_first_replica, store_unused_slot},
     ids::{GroupId, NodeId},
-    limits::DISK_CHUNK_BYTES,
     node::config::Config,
     transport::Address,
 };
@@ -37,7 +36,7 @@ impl FirstNode<'_> {
             addr: self.0.info.peer_addr.clone(),
         };
         let mut cursor = shard.begin_bounded_snapshot(self.0.cluster.shards);
-        let chunks = iter::from_fn(|| shard.next_chunk(&mut cursor, DISK_CHUNK_BYTES));
+        let chunks = iter::from_fn(|| shard.next_chunk(&mut cursor, Limit::DiskChunkBytes.get()));
         store_first_replica(journal, GroupId::of_shard(id), &voter, chunks)
     }
 

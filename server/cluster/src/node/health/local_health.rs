@@ -13,9 +13,9 @@ use super::{memory::LocalMemory, standstill::Standstill};
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, Role},
-    ids::NodeId,
+    ids::{GroupId, NodeId},
     node::replicas::{groups::Groups, incoming_shards::IncomingShards},
-    node_health::{DiskCondition, HealthReport, LedShard, Obstacles},
+    node_health::{DiskCondition, HealthReport, LedShard, Obstacles, Transfer},
 };
 
 /// The disk and the memory of this node, and the split that it drives.
@@ -29,6 +29,8 @@ pub(crate) struct LocalHealth {
     pub(crate) suspects: watch::Sender<BTreeSet<NodeId>>,
     /// The nodes that stay behind a shard that it leads.
     pub(crate) lagging: watch::Sender<BTreeMap<NodeId, ShardId>>,
+    /// Its transfers of leadership that have not lasted.
+    pub(crate) transfers: watch::Sender<BTreeMap<GroupId, Transfer>>,
 }
 
 impl LocalHealth {
@@ -87,6 +89,7 @@ impl LocalHealth {
             is_memory_full: self.memory.usage().is_full(),
             leads,
             declined: self.incoming.declined(),
+            transfers: self.transfers.borrow().clone(),
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),

@@ -133,6 +133,19 @@ impl Prober {
                         ..report
                     }),
                 ),
+                Some(BootstrapResponse::ProbedWithTransfers(
+                    response,
+                    report,
+                    obstacles,
+                    transfers,
+                )) => (
+                    Some(*response),
+                    Some(HealthReport {
+                        obstacles,
+                        transfers,
+                        ..report
+                    }),
+                ),
                 response => (response, None),
             };
             let health = member_health(self.me.cluster, response.as_ref());

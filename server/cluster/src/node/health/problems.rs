@@ -7,7 +7,7 @@ use trandb_engine::ShardId;
 
 use crate::{
     cluster_map::ClusterMap,
-    ids::NodeId,
+    ids::{GroupId, NodeId},
     node_health::{DiskCondition, HealthReport, SplitObstacle},
 };
 
@@ -43,6 +43,8 @@ pub enum ProblemKind {
     CutOff(String),
     /// It votes in this shard, and stays behind the leader.
     ReplicaLags(ShardId),
+    /// It should lead this group, and has not kept the leadership when it got it.
+    TransferFails(GroupId),
 }
 
 impl ProblemKind {
@@ -59,6 +61,7 @@ impl ProblemKind {
             Self::CopyFails(..) => "copy_fails",
             Self::CutOff(_) => "node_cut_off",
             Self::ReplicaLags(_) => "replica_lags",
+            Self::TransferFails(_) => "transfer_fails",
         }
     }
 
@@ -76,6 +79,9 @@ impl ProblemKind {
             Self::CutOff(_) => "Check the network between the two nodes, and their certificates.",
             Self::ReplicaLags(_) => {
                 "Stop no other node yet. If it lasts, check its disk, CPU and network, or lower the load."
+            }
+            Self::TransferFails(_) => {
+                "Check its network, or prefer another zone: `trandb cluster leader-zone --help`."
             }
             Self::OutcomesFull => {
                 "Make clients acknowledge their outcomes, or raise --memory-limit."
@@ -134,6 +140,17 @@ impl fmt::Display for ProblemKind {
                 f,
                 "its replica of shard {shard} is more than ten seconds behind"
             ),
+            Self::TransferFails(group) => {
+                let group = group
+                    .shard()
+                    .map_or("the members group".to_owned(), |shard| {
+                        format!("shard {shard}")
+                    });
+                write!(
+                    f,
+                    "it should lead {group}, but loses the leadership at once"
+                )
+            }
             Self::CopyFails(shard, error) => {
                 write!(f, "it cannot store its copy of shard {shard}: {error}")
             }
@@ -157,7 +174,7 @@ impl fmt::Display for ProblemKind {
                         f.write_str("the budget for aborts by id has no room for another shard")
                     }
                     SplitObstacle::OutcomesFull => f.write_str("the outcomes from before the partitions do not fit into their budget once more"),
-SplitObstacle::Locked(shard) => {
+                    SplitObstacle::Locked(shard) => {
                         write!(f, "keys of shard {shard} stay locked or busy")
                     }
                 }

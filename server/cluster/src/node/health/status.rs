@@ -266,6 +266,11 @@ fn find_problems(
     let lagging = lagging
         .into_iter()
         .map(|(node, shard)| (*node, ProblemKind::ReplicaLags(*shard)));
+    let transfers = reports.clone().flat_map(|report| &report.transfers);
+    let failed = transfers.filter(|(_, transfer)| transfer.has_failed);
+    let failed: BTreeMap<_, _> = failed
+        .map(|(group, transfer)| (transfer.to, ProblemKind::TransferFails(*group)))
+        .collect();
     let reported =
         reports.flat_map(|report| reported_problems(report).map(|kind| (report.node, kind)));
     let votes = |node: &&NodeId| {
@@ -285,6 +290,7 @@ fn find_problems(
     let all = reported
         .chain(cut_off)
         .chain(lagging)
+        .chain(failed)
         .chain(down.map(|node| (*node, ProblemKind::RemovedVoterDown)));
     let mut problems: Vec<_> = all
         .map(|(node, kind)| NodeProblem::new(map, node, kind))

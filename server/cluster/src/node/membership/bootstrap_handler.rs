@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use trandb_database::{clock::Clock, protocol::ProtocolVersion};
+use trandb_database::{
+    clock::Clock,
+    protocol::{CLUSTER_EPOCHS, ProtocolVersion},
+};
 
 use super::bootstrap_client::BootstrapClient;
 use crate::{
@@ -50,7 +53,19 @@ impl BootstrapHandler {
             }
             BootstrapRequest::ProbeWithObstacles { name } => {
                 let response = self.discover(groups, &name, None);
+                let has_transfers =
+                    groups.is_some_and(|it| it.map(ClusterMap::protocol) >= CLUSTER_EPOCHS);
                 match groups.map(|groups| self.health.report(groups)) {
+                    Some(report) if has_transfers && !report.transfers.is_empty() => {
+                        let (obstacles, transfers) =
+                            (report.obstacles.clone(), report.transfers.clone());
+                        BootstrapResponse::ProbedWithTransfers(
+                            Box::new(response),
+                            report,
+                            obstacles,
+                            transfers,
+                        )
+                    }
                     Some(report) => {
                         let obstacles = report.obstacles.clone();
                         BootstrapResponse::ProbedWithObstacles(

@@ -2,7 +2,8 @@
 //!
 //! The leader of a group makes one change at a time until the members are those that the map
 //! desires. Then it hands over to the preferred leader. A leader that should leave the group hands
-//! over first, and its successor removes it. [`next_step`] decides each change.
+//! over first, and its successor removes it. [`next_step`] decides each change. A transfer that does
+//! not last is repeated after a [growing pause](backoff).
 //!
 //! A leader whose disk hangs or is full hands over before anything else. A node gets a replica only after it
 //! has reserved the [room](super::replicas::incoming_shards) for it.
@@ -33,9 +34,11 @@ use crate::{
     transport::Address,
 };
 
+mod backoff;
 mod full_followers;
 mod next_step;
 
+use backoff::Backoff;
 use full_followers::{FullFollowers, LastIndex};
 use next_step::{DesiredMembership, Step, next_step};
 
@@ -97,9 +100,14 @@ impl Reconciler {
     ) {
         let mut timer = TransferTimer::default();
         let mut full_followers = FullFollowers::default();
+        let mut backoff = Backoff::default();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
+            let replica = replica(&self.groups);
+            if backoff.is_open() {
+                self.follow_transfer(group, replica.as_ref(), &mut backoff);
+            }
             // Most groups are led by other nodes.
-            let replica = replica(&self.groups).filter(RaftGroup::is_leader);
+            let replica = replica.filter(RaftGroup::is_leader);
             if let Some(replica) = &replica
                 && full_followers.observe(self.lagging_full_followers(replica), Instant::now())
             {
@@ -124,9 +132,34 @@ impl Reconciler {
             let _permit = self.change_permits.acquire().await;
             // The permit may have taken long, so decide again.
             if let Some(step) = self.next_step(group, &replica) {
+                if let Step::TransferLeadership(to) = step {
+                    backoff.attempt(to, Instant::now());
+                }
                 self.take_step(group, &replica, step).await;
             }
         }
+    }
+
+    /// Observes whether the last transfer of `group` lasts, and reports it to all nodes until then.
+    fn follow_transfer<S: StateMachine>(
+        &self,
+        group: GroupId,
+        replica: Option<&RaftGroup<S>>,
+        backoff: &mut Backoff,
+    ) {
+        let status = replica.map(RaftGroup::status);
+        let leader = status.and_then(|it| it.leader.filter(|_| it.leader_is_active));
+        let desired = self
+            .groups
+            .map(|map| DesiredMembership::of_group(map, group));
+        let unfit = self.peer_health.borrow().unfit();
+        let preferred = desired.map(|desired| desired.leader);
+        let preferred = preferred.filter(|node| replica.is_some() && !unfit.contains(node));
+        let transfer = backoff.observe(preferred, leader, Instant::now());
+        self.local_health.transfers.send_modify(|transfers| {
+            transfers.remove(&group);
+            transfers.extend(transfer.map(|transfer| (group, transfer)));
+        });
     }
 
     /// Returns the followers that lack entries and have a full disk, each with its last index.
@@ -170,8 +203,18 @@ impl Reconciler {
             let desired = DesiredMembership::of_group(map, group)?;
             next_step(&status, map, &desired, &avoided)
         });
+        let is_paused = |to| {
+            let own = self.local_health.transfers.borrow();
+            let all = peers
+                .reports
+                .values()
+                .map(|it| &it.transfers)
+                .chain([&*own]);
+            all.filter_map(|transfers| transfers.get(&group))
+                .any(|it| it.to == to && it.is_paused)
+        };
         match step {
-            Some(Step::TransferLeadership(to)) if !could_win(to) => None,
+            Some(Step::TransferLeadership(to)) if !could_win(to) || is_paused(to) => None,
             step => step,
         }
     }

@@ -56,7 +56,7 @@ impl Step {
 pub(super) struct DesiredMembership {
     pub(super) voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
-    leader: NodeId,
+    pub(super) leader: NodeId,
 }
 
 impl DesiredMembership {

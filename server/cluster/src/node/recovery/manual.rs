@@ -194,10 +194,14 @@ impl ManualRecovery<'_> {
     }
 
     /// Recovers the children whose splits only the recovered shards have told. Each may tell of further splits.
+    /// Returns when the cluster takes writes again.
     async fn recover_inherited_children(&mut self) -> Result<(), AdminError> {
         while Instant::now() < self.deadline {
             self.wait_for_recorded_splits().await;
-            if !self.groups.map(ClusterMap::has_inherited_child) {
+            if !self
+                .groups
+                .map(|map| map.has_inherited_child() || map.is_settling())
+            {
                 break;
             }
             let summaries = collect_summaries(self.groups, self.peers).await;

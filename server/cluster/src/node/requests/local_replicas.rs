@@ -19,6 +19,7 @@ use super::{
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, Leadership, RaftGroup, ReadError},
+    ids::Epoch,
     limits::READ_ATTEMPT_TIMEOUT,
     node::{
         health::local_health::LocalHealth,
@@ -59,6 +60,11 @@ impl LocalReplicas {
     ) -> RouteResult {
         let group = self.led_replica(shard)?;
         let response = match operation {
+            ShardRequest::Execute(_) | ShardRequest::ExecuteGated { .. }
+                if group.epoch() != Epoch::FIRST && self.groups.map(ClusterMap::is_settling) =>
+            {
+                return Err(RouteError::NotLeader(None));
+            }
             ShardRequest::Execute(command) => match Decisions::in_command(command) {
                 Some(decisions) => {
                     let request = GateRequest::Decided(command.clone(), decisions);

@@ -2,13 +2,10 @@
 
 use tokio::task::yield_now;
 use trandb_common::KeyRange;
-use trandb_engine::{AttemptId, ListQuery, QueryReply, Shard, ViewReply};
+use trandb_engine::{AttemptId, Limit, ListQuery, QueryReply, Shard, ViewReply};
 
 use super::shard_request::{RouteError, RouteResult, ShardResponse};
 use crate::{group::RaftGroup, node::replicas::replica::Replica};
-
-/// The entries that one part examines.
-const PART_ENTRIES: usize = 4096;
 
 /// Counts the keys of a shard that has leftovers of a split. Like a count of several shards, it is not of one moment.
 pub(super) async fn count_beside_leftovers(
@@ -17,7 +14,7 @@ pub(super) async fn count_beside_leftovers(
 ) -> RouteResult {
     let mut count = 0;
     let read_part = |shard: &Shard| {
-        let (keys, next) = shard.count_part(&rest, PART_ENTRIES);
+        let (keys, next) = shard.count_part(&rest, Limit::CountPartEntries.get());
         (count, rest.start) = (count + keys, next);
         rest.start.is_none().then_some(QueryReply::Count(count))
     };
@@ -31,7 +28,11 @@ pub(super) async fn count_in_view(
     mut rest: KeyRange,
 ) -> RouteResult {
     let mut count = 0;
-    let read_part = |shard: &Shard| match shard.count_part_of_view(view, &rest, PART_ENTRIES) {
+    let read_part = |shard: &Shard| match shard.count_part_of_view(
+        view,
+        &rest,
+        Limit::CountPartEntries.get(),
+    ) {
         Ok((keys, next)) => {
             (count, rest.start) = (count + keys, next);
             rest.start

@@ -19,7 +19,7 @@ use trandb_database::{
     protocol::{self, ProtocolVersion},
     task,
 };
-use trandb_engine::{Batch, Command, Reply, Shard, ShardId};
+use trandb_engine::{Batch, Command, Limit, Reply, Shard, ShardId};
 
 use super::{
     leader_client::LeaderClient,
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     group::StateMachine as _,
-    limits::{BATCH_BYTES, BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
+    limits::{BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
 };
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
@@ -130,7 +130,7 @@ pub(crate) fn may_share_batch(request: &ShardRequest) -> bool {
         Command::Commit(commit) => !returns_values(&commit.part),
         _ => false,
     };
-    has_small_reply && Shard::command_bytes(command) <= BATCH_BYTES
+    has_small_reply && !Limit::BatchBytes.is_exceeded_by(Shard::command_bytes(command))
 }
 
 async fn run(leaders: Arc<impl Leaders>, mut queue: mpsc::Receiver<QueuedRequest>) {
@@ -183,7 +183,7 @@ impl OpenBatch {
 
     fn accepts(&self, queued: &QueuedRequest) -> bool {
         let spread = queued.deadline.max(self.deadline) - queued.deadline.min(self.deadline);
-        self.bytes < BATCH_BYTES && spread <= BATCH_DEADLINE_SPREAD
+        !Limit::BatchBytes.is_reached_by(self.bytes) && spread <= BATCH_DEADLINE_SPREAD
     }
 
     fn push(&mut self, queued: QueuedRequest) {

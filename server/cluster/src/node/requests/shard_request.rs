@@ -11,15 +11,14 @@ use trandb_common::{
 };
 use trandb_database::protocol::{self, ProtocolVersion, operations_added_in};
 use trandb_engine::{
-    AttemptId, BackupPage, Command, ListQuery, ListedEntry, LogTime, Mutation, Query, QueryReply,
-    ReadReply, Reply, SessionQuery, SessionStep, Shard, SplitCommand, TransactionOps,
+    AttemptId, BackupPage, Command, Limit, ListQuery, ListedEntry, LogTime, Mutation, Query,
+    QueryReply, ReadReply, Reply, SessionQuery, SessionStep, Shard, SplitCommand, TransactionOps,
     TransactionStatus, Unresolved, Unsettled, Update, ViewRead, ViewStep,
 };
 
 use crate::{
     group::{ProposeError, ReadError, StateMachine as _},
     ids::Epoch,
-    limits::BATCH_BYTES,
     node::replicas::known_layout::KnownLayout,
     transport::Address,
 };
@@ -114,7 +113,7 @@ pub(crate) enum ShardResponse {
     BackupPage(BackupPage),
     Listed(Vec<ListedEntry>),
     Query(QueryReply),
-    /// The replies for the first keys, up to [`BATCH_BYTES`].
+    /// The replies for the first keys, up to [`Limit::BatchBytes`].
     ReadBatch(Vec<ReadReply>),
     /// The gate has kept the command out of the log.
     TurnedAway,
@@ -488,7 +487,7 @@ fn read_batch(shard: &Shard, keys: &[Key]) -> Vec<ReadReply> {
             bytes += found.value.len();
         }
         replies.push(reply);
-        if bytes >= BATCH_BYTES {
+        if Limit::BatchBytes.is_reached_by(bytes) {
             break;
         }
     }

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
 use trandb_engine::ShardId;
 
 use super::{POLL_INTERVAL, Resharder};
@@ -21,6 +22,7 @@ use crate::{
 impl Resharder {
     pub(super) async fn found_children(&self) {
         while self.next_round(POLL_INTERVAL).await {
+            self.settle_map().await;
             self.delete_lost_children().await;
             self.settle_next_child().await;
             let next = self.groups.map(|map| {
@@ -32,6 +34,22 @@ impl Resharder {
             if let Some((child, epoch, founders)) = next {
                 self.found(child, epoch, founders).await;
             }
+        }
+    }
+
+    /// Asks each shard for its splits, if this node leads the members group and the map [is
+    /// settling](ClusterMap::is_settling).
+    async fn settle_map(&self) {
+        let groups = &self.groups;
+        if !groups.map(ClusterMap::is_settling) || !groups.members_group().is_leader() {
+            return;
+        }
+        let before @ (epoch, layout) = groups.layout.with_epoch();
+        let told = join_all(layout.shards().map(|shard| self.learn_splits(shard))).await;
+        if !told.contains(&false) && groups.layout.with_epoch() == before {
+            // After an error the next round tries again.
+            let settle = MapCommand::Settle(epoch, layout.count());
+            let _ = groups.propose_map_change(settle).await;
         }
     }
 

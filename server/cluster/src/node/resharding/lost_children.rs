@@ -8,6 +8,7 @@ use trandb_engine::{ShardId, Slot};
 
 use super::Resharder;
 use crate::{
+    cluster_map::ClusterMap,
     ids::GroupId,
     node::{
         names::group_list,
@@ -46,11 +47,15 @@ impl Resharder {
         }
     }
 
-    /// Whether the shard that has the keys of `child` confirms that it has not given them up.
+    /// Whether the shard that has the keys of `child` confirms that it has not given them up, and no other shard
+    /// can prove otherwise.
     pub(super) async fn is_undecided(&self, child: ShardId) -> bool {
         let before @ (_, layout) = self.groups.layout.with_epoch();
         let ancestor = layout.route_slot(Slot(child.0));
+        // The map of an evicted node may never settle.
+        let may_be_told = self.groups.map(ClusterMap::is_settling) && !self.groups.is_evicted();
         ancestor != child
+            && !may_be_told
             && self.learn_splits(ancestor).await
             && self.groups.layout.with_epoch() == before
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use trandb_common::{Version, limits::RETAINED_RESULT_BYTES_MAX};
+use trandb_common::Version;
 
 use super::Parts;
 use crate::{
-    Layout, PartResults, PartVersions, RangeResults, RangeSum, ReplyExtension, ShardId,
+    Layout, Limit, PartResults, PartVersions, RangeResults, RangeSum, ReplyExtension, ShardId,
     TransactionOutcome, ValidTransaction, VersionedValue, Withheld,
     commands::{command::read_bytes, extension::results_bytes},
     transactions::range,
@@ -68,7 +68,8 @@ impl Results {
 
     /// The results for the home to retain; `None` if they are too large.
     pub(super) fn to_retain(&self) -> Option<Vec<PartResults>> {
-        (results_bytes(&self.parts) <= RETAINED_RESULT_BYTES_MAX).then(|| self.parts.clone())
+        (!Limit::RetainedResultBytes.is_exceeded_by(results_bytes(&self.parts)))
+            .then(|| self.parts.clone())
     }
 
     /// Completes the results with the home's reply to a commit. Returns `None` if the results are lost.

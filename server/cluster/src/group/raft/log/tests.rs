@@ -119,8 +119,8 @@ async fn append_with_a_gap_is_rejected() {
 /// A follower must receive an entry even if it fills a whole message.
 #[tokio::test]
 async fn append_batch_is_limited_by_bytes() {
-    let large = APPEND_BYTES_MAX + 1;
-    let half = APPEND_BYTES_MAX / 2 - 1_000;
+    let large = Limit::AppendBytes.get() + 1;
+    let half = Limit::AppendBytes.get() / 2 - 1_000;
     let mut log = log(usize::MAX, &[large, half, half, half]).await;
     for (from, expected) in [(0, vec![0]), (1, vec![1, 2]), (2, vec![2, 3])] {
         let batch = log.limited_get_log_entries(from, 4).await.expect("there");

@@ -172,7 +172,7 @@ fn expected_batches(leaders: &ScriptedLeaders, turn: std::ops::Range<usize>) -> 
         let open = latest.filter(|batch| {
             let bytes = batch.members.iter().map(|n| calls[*n].bytes(*n));
             leaders.protocol >= protocol::BATCHES
-                && bytes.sum::<usize>() < BATCH_BYTES
+                && bytes.sum::<usize>() < Limit::BatchBytes.get()
                 && timeout.abs_diff(batch.deadline - now) <= BATCH_DEADLINE_SPREAD
         });
         match open {
@@ -239,7 +239,7 @@ fn calls() -> impl Strategy<Value = Call> {
     let refusal = select(vec![MEMORY_FULL, RequestError::DiskFull]);
     (
         0..=CUT_OFF_SHARD.0,
-        prop::option::of(select(vec![1, 1, BATCH_BYTES / 2])),
+        prop::option::of(select(vec![1, 1, Limit::BatchBytes.get() / 2])),
         prop::option::weighted(0.1, refusal),
         select(vec![1_000, 1_000, 1_000, 1_000, 989, 990, 1_010, 1_011]),
         prop::bool::weighted(0.1),
@@ -316,7 +316,11 @@ fn large_commands_and_large_replies_travel_alone() {
         ttl: None,
     };
     assert!(may_share(Mutation::put(key(), value(1), None)));
-    assert!(!may_share(Mutation::put(key(), value(BATCH_BYTES), None)));
+    assert!(!may_share(Mutation::put(
+        key(),
+        value(Limit::BatchBytes.get()),
+        None
+    )));
     assert!(may_share(update(Update::Add(1))));
     assert!(!may_share(update(Update::Append(value(1)))));
     assert!(may_share_batch(&ShardRequest::Read(key())));

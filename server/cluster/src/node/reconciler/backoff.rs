@@ -1,0 +1,114 @@
+//! Spaces out the transfers of leadership to a node that does not keep it, for example because it is far away.
+//!
+//! Each attempt stops the group's writes for a moment. So the next attempt waits until the preferred leader has led for
+//! a while, or for a pause that doubles each time.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::{ids::NodeId, node_health::Transfer};
+
+/// The time for which the preferred leader must lead, until the transfer counts as done.
+const LASTS_AFTER: Duration = Duration::from_secs(2);
+
+/// The time after which a transfer that has not lasted counts as failed.
+const FAILS_AFTER: Duration = Duration::from_secs(5);
+
+/// The first and the longest pause between two attempts.
+const PAUSE_MIN: Duration = Duration::from_secs(30);
+const PAUSE_MAX: Duration = Duration::from_mins(10);
+
+/// This node's attempts to hand one group to its preferred leader.
+#[derive(Debug, Default)]
+pub(super) struct Backoff(Option<Attempts>);
+
+#[derive(Debug, Clone, Copy)]
+struct Attempts {
+    to: NodeId,
+    first_at: Instant,
+    last_at: Instant,
+    pause: Duration,
+    /// The last time at which another node was seen to lead, or none.
+    unled_at: Instant,
+}
+
+impl Backoff {
+    /// Whether an attempt has yet to last.
+    pub(super) fn is_open(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Records an attempt.
+    pub(super) fn attempt(&mut self, to: NodeId, now: Instant) {
+        let earlier = self.0.filter(|attempts| attempts.to == to);
+        self.0 = Some(Attempts {
+            to,
+            first_at: earlier.map_or(now, |it| it.first_at),
+            last_at: now,
+            pause: earlier.map_or(PAUSE_MIN, |it| PAUSE_MAX.min(2 * it.pause)),
+            unled_at: now,
+        });
+    }
+
+    /// Follows the group's `leader`. `preferred` is `None` while the preferred leader is unfit: a node that restarts
+    /// gets a new chance.
+    pub(super) fn observe(
+        &mut self,
+        preferred: Option<NodeId>,
+        leader: Option<NodeId>,
+        now: Instant,
+    ) -> Option<Transfer> {
+        self.0.take_if(|attempts| {
+            if leader != Some(attempts.to) {
+                attempts.unled_at = now;
+            }
+            preferred != Some(attempts.to) || now >= attempts.unled_at + LASTS_AFTER
+        });
+        self.0.map(|attempts| Transfer {
+            to: attempts.to,
+            has_failed: attempts.unled_at >= attempts.first_at + FAILS_AFTER,
+            is_paused: now < attempts.last_at + attempts.pause,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAR: Option<NodeId> = Some(NodeId(3));
+
+    /// The seconds of the attempts in an hour, if the preferred leader keeps the group for `lasts` seconds.
+    fn attempts(lasts: u64) -> Vec<u64> {
+        let (mut backoff, start, mut attempts) = (Backoff::default(), Instant::now(), Vec::new());
+        for second in 0..3_600 {
+            let now = start + Duration::from_secs(second);
+            let leads = attempts.last().is_some_and(|at| second <= at + lasts);
+            let transfer = backoff.observe(FAR, FAR.filter(|_| leads), now);
+            assert_eq!(
+                transfer.is_some_and(|it| it.has_failed),
+                lasts < 2 && second >= 5
+            );
+            if !leads && transfer.is_none_or(|it| !it.is_paused) {
+                backoff.attempt(NodeId(3), now);
+                attempts.push(second);
+            }
+        }
+        attempts
+    }
+
+    #[test]
+    fn pauses_double_until_a_transfer_lasts() {
+        assert_eq!(attempts(1)[..8], [0, 30, 90, 210, 450, 930, 1_530, 2_130]);
+        assert_eq!(attempts(2)[..3], [0, 3, 6]);
+    }
+
+    #[test]
+    fn another_preference_ends_the_pause() {
+        let (mut backoff, now) = (Backoff::default(), Instant::now());
+        backoff.attempt(NodeId(3), now);
+        assert!(backoff.observe(FAR, None, now).is_some());
+        assert_eq!(backoff.observe(Some(NodeId(2)), None, now), None);
+    }
+}
