@@ -92,28 +92,11 @@ pub fn search_with_shrink_time(
     draw: impl Fn(Seed) -> Scenario,
     run: impl Fn(&Scenario) -> Run,
 ) -> Result<Counts, Box<FailureReport>> {
-    run_campaign(
-        test,
-        seeds,
-        draw,
-        &with_seed_printed(test, &run),
-        |failure| {
-            println!("{test}: makes it smaller, for {time:?} at most");
-            let end = Instant::now() + time;
-            shrink_unless_disabled(failure, &run, || Instant::now() < end)
-        },
-    )
-}
-
-/// Prints the seed before each run, so that a crash of the test process can be traced to it.
-fn with_seed_printed<'a>(
-    test: &'a str,
-    run: &'a impl Fn(&Scenario) -> Run,
-) -> impl Fn(&Scenario) -> Run + 'a {
-    move |scenario| {
-        println!("{test}: seed {}", scenario.seed);
-        run(scenario)
-    }
+    run_campaign(test, seeds, draw, &run, |failure| {
+        println!("{test}: makes it smaller, for {time:?} at most");
+        let end = Instant::now() + time;
+        shrink_unless_disabled(failure, &run, || Instant::now() < end)
+    })
 }
 
 /// Like [`search`], for runs that do not repeat: a failing run is reported unshrunk.
@@ -127,7 +110,7 @@ pub fn search_without_shrinking(
     draw: impl Fn(Seed) -> Scenario,
     run: impl Fn(&Scenario) -> Run,
 ) -> Result<Counts, Box<FailureReport>> {
-    run_campaign(test, seeds, draw, &with_seed_printed(test, &run), |_| None)
+    run_campaign(test, seeds, draw, &run, |_| None)
 }
 
 fn run_campaign(
@@ -148,6 +131,8 @@ fn run_campaign(
         replay_command(test, seeds.base)
     );
     for (number, scenario) in (1..).zip(scenarios) {
+        // Before the run, so that a crash of the test process can be traced to it.
+        println!("{test}: seed {}", scenario.seed);
         let outcome = run(&scenario);
         if is_single_run(seeds) {
             println!("{scenario}\n{}{}", outcome.trace, outcome.counts);

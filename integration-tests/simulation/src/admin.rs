@@ -11,7 +11,7 @@ use tokio::{sync::mpsc, time::Instant};
 use trandb_common::Partitioning;
 use trandb_engine::ShardId;
 
-use super::{SharedState, host_name, spawn};
+use super::{SharedState, host_name, spawn, zone_name};
 use trandb_cluster::node::Node;
 
 /// The timeout of an action, the search for a leader included.
@@ -34,6 +34,8 @@ pub enum AdminAction {
     },
     /// Sets the number of replicas of each shard.
     SetReplicas(NonZeroU8),
+    /// Prefers the leaders in the [zone](zone_name) of a host, or in none.
+    SetLeaderZone(Option<usize>),
     /// Doubles the founding shards this many times.
     Reshard(usize),
     /// Drops applied entries from the logs of the node's replicas.
@@ -111,6 +113,10 @@ async fn run_admin_actions(
                     node.remove_member(&host_name(host), deadline).await
                 }
                 AdminAction::SetReplicas(replicas) => node.set_replicas(replicas, deadline).await,
+                AdminAction::SetLeaderZone(host) => {
+                    let zone = host.map(zone_name).unwrap_or_default();
+                    node.set_leader_zone(zone, deadline).await
+                }
                 AdminAction::Reshard(doublings) => {
                     let count = node
                         .map()

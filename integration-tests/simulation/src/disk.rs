@@ -9,8 +9,17 @@ use trandb_storage::{DataDir, Fsync, Journal, JournalDriver, JournalOptions, dis
 /// The longest duration of a sync, in milliseconds. Messages often overtake it.
 const SYNC_MS_MAX: u64 = 40;
 
-/// Loads a node from `disk`, and spawns the task that writes its journal. Segments are small, so that
-/// short runs write snapshots and delete segments.
+/// The options of a simulated journal. Segments are small, so that short runs write snapshots and delete segments.
+pub fn journal_options(fsync: Fsync) -> JournalOptions {
+    JournalOptions {
+        fsync,
+        segment_bytes: 4_096,
+        log_bytes: 8_192,
+        driver: JournalDriver::Owner,
+    }
+}
+
+/// Loads a node from `disk`, and spawns the task that writes its journal.
 ///
 /// # Errors
 ///
@@ -21,14 +30,8 @@ pub fn load_node(
     config: &Config,
     seed: u64,
 ) -> Result<StoredNode, LoadError> {
-    let options = JournalOptions {
-        fsync,
-        segment_bytes: 4_096,
-        log_bytes: 8_192,
-        driver: JournalDriver::Owner,
-    };
     let directory = DataDir::on_disk(Arc::new(disk.clone()))?;
-    let stored = StoredNode::load(&directory, options, config)?;
+    let stored = StoredNode::load(&directory, journal_options(fsync), config)?;
     let journal = Arc::clone(stored.journal());
     tokio::spawn(write_journal(journal, fastrand::Rng::with_seed(seed)));
     Ok(stored)

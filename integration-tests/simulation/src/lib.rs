@@ -27,7 +27,7 @@ mod shared_state;
 pub use admin::{AdminAction, AdminQueues};
 pub use clock::ClockRate;
 pub use connection::{SimulatedListener, SimulatedNetwork, sent_totals};
-pub use disk::{load_node, write_journal};
+pub use disk::{journal_options, load_node, write_journal};
 pub use driver::Driver;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use hosts::Hosts;
@@ -55,6 +55,11 @@ pub const LATENCY_MAX: Duration = Duration::from_millis(10);
 /// The name of a host in the simulated network. Hosts count from 1.
 pub fn host_name(host: usize) -> String {
     format!("n{host}")
+}
+
+/// The zone of a host, in a cluster with zones.
+pub fn zone_name(host: usize) -> String {
+    format!("z{}", host % 3)
 }
 
 /// The address of a host for its peers.

@@ -10,7 +10,6 @@ use std::{
     collections::BTreeSet,
     fmt,
     future::pending,
-    num::NonZeroU16,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -31,8 +30,7 @@ use trandb_database::{
     shards::ShardError,
 };
 use trandb_engine::{
-    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewRead,
-    ViewStep,
+    AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewStep,
 };
 
 use super::{Swarm, outage::Outage};
@@ -56,9 +54,6 @@ pub struct ShardFaults {
     /// Percentage of commands whose request or response is lost. Both are equally likely.
     #[serde(default, alias = "unknown_outcome_percent")]
     pub lost_percent: u8,
-    /// Percentage of reads of a page in which a shard has room for a few bytes only, so that the page ends early.
-    #[serde(default)]
-    pub short_page_percent: u8,
     /// A shard that stays down.
     #[serde(default)]
     pub outage: Option<Outage>,
@@ -103,7 +98,6 @@ impl fmt::Display for ShardFaults {
             coordinator_crash_percent,
             unavailable_percent,
             lost_percent,
-            short_page_percent,
             outage,
         } = self;
         write!(
@@ -115,7 +109,6 @@ impl fmt::Display for ShardFaults {
             (coordinator_crash_percent, "coordinator crashes"),
             (unavailable_percent, "unavailable shards"),
             (lost_percent, "lost requests and responses"),
-            (short_page_percent, "short pages"),
         ] {
             if *percent > 0 {
                 write!(f, ", {what}: {percent} %")?;
@@ -293,35 +286,6 @@ impl FaultInjector {
         declines
     }
 
-    /// Draws whether the page of a query is cut short. A shard takes its share of a page from the number of shards
-    /// that the query names.
-    fn draw_short_page(&self, query: &Query) -> Option<Query> {
-        let short = match query {
-            Query::View(view, read) => {
-                let ViewRead::Outline(read, _) = &**read else {
-                    return None;
-                };
-                Query::View(
-                    *view,
-                    ViewRead::Outline(read.clone(), NonZeroU16::MAX).into(),
-                )
-            }
-            Query::OutlineRanges { extension, now } => {
-                let mut extension = Arc::clone(extension);
-                Arc::make_mut(&mut extension).shards = NonZeroU16::MAX;
-                Query::OutlineRanges {
-                    extension,
-                    now: *now,
-                }
-            }
-            _ => return None,
-        };
-        self.occurs(self.faults.short_page_percent).then(|| {
-            self.tally.count("page cut short");
-            short
-        })
-    }
-
     fn log_result<T: fmt::Debug>(&self, shard: ShardId, what: fmt::Arguments<'_>, result: T) -> T {
         self.trace.log(
             format_args!("shard {}", shard.0),
@@ -447,8 +411,6 @@ impl<S: Shards> Hook<S> for FaultInjector {
             return inner.query(shard, query, deadline).await;
         }
         self.maybe_pause().await;
-        let short = self.draw_short_page(query);
-        let query = short.as_ref().unwrap_or(query);
         let reply = inner.query(shard, query, deadline).await;
         if let Query::List(range) = query {
             let count = reply.as_ref().map(|reply| match reply {

@@ -14,7 +14,7 @@ use futures_util::{
 };
 use http::Response;
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
@@ -24,11 +24,12 @@ use trandb_model::{
         WatchRequest, WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
-    judge::{Environment, Event, History, Record},
+    judge::{Copied, Environment, Event, FORGOTTEN_WITHIN, History, Record},
     spec::ADMIN,
 };
 
 use super::{
+    copies::Copies,
     timeline::Timeline,
     transport::LossyTransport,
     watchers::{END, Ending, Watcher},
@@ -62,6 +63,7 @@ pub(super) struct Driver<'a, D> {
     endpoints: &'a [String],
     program: &'a Program,
     environment: Environment,
+    has_copies: bool,
     tally: &'a Tally,
     timeline: Timeline,
     generator: Mutex<Generator>,
@@ -108,11 +110,23 @@ impl<'a, D: Backend> Driver<'a, D> {
             endpoints,
             program,
             environment,
+            has_copies: false,
             tally,
             timeline: Timeline::start(),
             generator: Mutex::new(Generator::new(program.clone(), choices)),
             records: Mutex::default(),
         }
+    }
+
+    /// Lets a continuous backup and a mirror run beside the program.
+    pub(super) fn with_copies(self, has_copies: bool) -> Self {
+        Self { has_copies, ..self }
+    }
+
+    /// Removes the keys of a program that was cut off, once its last requests have ended.
+    pub(super) async fn clean_up(self) {
+        sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
+        self.delete_all_keys().await;
     }
 
     /// Runs the program, and removes its keys. Returns `None` if the history lacks events for a good reason.
@@ -133,8 +147,14 @@ impl<'a, D: Backend> Driver<'a, D> {
         let follow = |watcher: Watcher| watcher.follow(&self.timeline);
         let (called, first, others) = join3(
             async {
-                let called = self.make_calls(begun).await;
-                called.and(self.finish().await)
+                let (end, ends) = watch::channel(false);
+                let calls = async {
+                    let called = self.make_calls(begun).await;
+                    end.send_replace(true);
+                    called
+                };
+                let (called, copies) = join(calls, self.make_copies(ends)).await;
+                called.and(self.finish().await).and(copies)
             },
             follow(first),
             received(watchers)
@@ -145,7 +165,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         .await;
         let records = std::mem::take(&mut *lock(&self.records));
         self.delete_all_keys().await;
-        called?;
+        let copies = called?;
         let Some((first, arrivals)) = self.unless_lost(first)? else {
             return Ok(None);
         };
@@ -158,6 +178,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             records,
             events: events.collect(),
             watches: Vec::new(),
+            copies,
         };
         for other in others {
             history
@@ -171,16 +192,28 @@ impl<'a, D: Backend> Driver<'a, D> {
     fn unless_lost<T>(&self, followed: Result<T, Ending>) -> Result<Option<T>, String> {
         match followed {
             Ok(followed) => Ok(Some(followed)),
-            Err(Ending::Lost)
-                if self.environment.has_small_budgets || self.environment.has_large_results =>
-            {
-                Ok(None)
-            }
+            Err(Ending::Lost) if self.environment.may_drop_changes => Ok(None),
             Err(Ending::Lost) => Err("a watch has lost its changes".to_owned()),
             Err(Ending::Unavailable) => Ok(None),
             Err(Ending::Refused(status)) => Err(format!("a watch is refused with {status}")),
             Err(Ending::Failed(why)) => Err(why),
         }
+    }
+
+    async fn make_copies(&self, ends: watch::Receiver<bool>) -> Result<Vec<Copied>, String> {
+        if !self.has_copies {
+            return Ok(Vec::new());
+        }
+        let mut rng = self.transport.fork_rng();
+        let is_calm = !self.environment.has_faults && !self.environment.may_drop_changes;
+        let copies = Copies {
+            source: self.client(rng.fork(), if is_calm { 0 } else { LOSS_PERCENT }, None),
+            timeline: &self.timeline,
+            tally: self.tally,
+            is_calm,
+            ends,
+        };
+        copies.make(rng).await
     }
 
     /// Runs all clients, with their late requests and the beginnings of their watches.
@@ -353,6 +386,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             Query::Values(Generator::watched_keys().collect())
         };
         self.insist(Call::Read(last_read, None)).await;
+        self.ask_for_acknowledged_outcomes().await;
         let snapshots = lock(&self.generator).snapshots();
         for snapshot in snapshots {
             self.end_snapshot(snapshot).await;
@@ -380,6 +414,16 @@ impl<'a, D: Backend> Driver<'a, D> {
             sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
         }
         sessions.map_err(|_| "a key has outlived its session".to_owned())
+    }
+
+    async fn ask_for_acknowledged_outcomes(&self) {
+        let ids = lock(&self.generator).acknowledged();
+        if !self.environment.has_faults && !ids.is_empty() {
+            sleep(FORGOTTEN_WITHIN).await;
+            for id in ids {
+                self.insist(Call::Status(id)).await;
+            }
+        }
     }
 
     /// Ends a snapshot. If that takes several tries, each shard is asked whether it still serves the snapshot.

@@ -1,31 +1,41 @@
 //! Programs of the whole API, which [`trandb_model`] draws and judges.
 //!
 //! A program runs beside the scripted clients of a [`Scenario`], in every runner and under its faults. `driver` sends
-//! the calls, and `watchers` follows the watches with the client library.
+//! the calls, `watchers` follows the watches with the client library, and `copies` runs a continuous backup and a mirror.
+//!
+//! A [deployment](crate::scenario::Deployment) runs one program after another, beside a `ledger`. An operation that may
+//! lose writes cuts the present program off. The next one begins with no keys, and is judged as strictly as any.
 
+mod copies;
 mod driver;
+mod environment;
+mod ledger;
 mod timeline;
 mod transport;
 mod watchers;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc};
 
+use tokio::sync::watch;
 use trandb_access::token_file::TokenEntry;
+use trandb_engine::Limit;
 pub use trandb_model::generator::Feature;
 use trandb_model::{
     coverage,
     generator::{Choices, Program},
     judge::{Environment, judge},
-    spec::{TOKENS, Tolerance},
+    spec::TOKENS,
 };
 use trandb_security::{AccessControl, Tokens};
 use trandb_server::http::Layers;
 
+pub use self::copies::{PROMOTED, RESTORED};
 use self::driver::Driver;
+pub(crate) use self::ledger::Ledger;
 use crate::{
     counts::Tally,
     faults::{network::Backend, outage::Outage, restarts::Restarts, shards::ShardFaults},
-    scenario::{Scenario, Setup},
+    scenario::{ClusterPlan, Scenario, Setup, SmallLimits},
     seed::Seed,
     workloads,
 };
@@ -49,6 +59,17 @@ pub(crate) enum Clock {
     Real,
 }
 
+/// The stage of a deployment, which its operator tells the clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// No acknowledged write may be lost.
+    Stable,
+    /// An operation may lose writes.
+    Lossy,
+    /// The last operation is over, and all nodes are back.
+    Finished,
+}
+
 /// Draws a scenario with a program for a simulation.
 pub fn scenario(seed: Seed) -> Scenario {
     let mut program = Program::draw(&mut Choices::Random(seed.rng("program")));
@@ -63,9 +84,52 @@ pub fn scenario(seed: Seed) -> Scenario {
     scenario
 }
 
-/// Adds the faults that only a simulated single server can have: restarts, pages that end early, or a shard that stays
+/// Draws the programs of a cluster with disks and an operator. They have no scripted clients beside them, because the
+/// histories of those allow no loss.
+pub fn deployment(seed: Seed) -> Scenario {
+    let (mut scenario, mut rng) = (scenario(seed), seed.rng("deployed program"));
+    scenario.setup = Setup::unlimited(
+        *rng.choice(&[1, 1, 2, 3]).unwrap_or(&1),
+        scenario.setup.epoch,
+    );
+    scenario.schedule.clients.clear();
+    scenario.lock_contention.clear();
+    scenario.shard_faults = ShardFaults::default();
+    scenario.cluster_plan = Some(ClusterPlan::of_deployment(seed));
+    if let Some(program) = &mut scenario.program {
+        // A simulated disk needs seconds for them.
+        program
+            .features
+            .retain(|it| ![Feature::LargeValues, Feature::ManyKeys].contains(it));
+        program
+            .features
+            .extend(rng.bool().then_some(Feature::Backups));
+    }
+    with_limits_and_copies(scenario)
+}
+
+/// Draws small limits, and whether a continuous backup and a mirror run.
+pub fn with_limits_and_copies(mut scenario: Scenario) -> Scenario {
+    let mut rng = scenario.seed.rng("limits");
+    let has = |feature| scenario.program.as_ref().is_some_and(|it| it.has(feature));
+    let mut limits = SmallLimits::draw(&mut rng);
+    let has_copies = rng.u8(..3) == 0 && !has(Feature::ManyKeys);
+    // A page fits every row: also the state of a mirror.
+    if has_copies || has(Feature::LargeValues) || limits.get(Limit::AppendedValueBytes).is_none() {
+        limits.0.remove(&Limit::PageBytes);
+    }
+    // Hundreds of keys would take as many commands.
+    if has(Feature::ManyKeys) {
+        limits.0.values_mut().for_each(|value| *value *= 50);
+    }
+    (scenario.limits, scenario.has_copies) = (limits, has_copies);
+    scenario
+}
+
+/// Adds limits and copies, and the faults that only a simulated single server can have: restarts, or a shard that stays
 /// down.
-pub fn on_single_server(mut scenario: Scenario) -> Scenario {
+pub fn on_single_server(scenario: Scenario) -> Scenario {
+    let mut scenario = with_limits_and_copies(scenario);
     if scenario.setup.shards > 1 && scenario.seed.rng("outage").u8(..10) == 0 {
         return with_outage(scenario);
     }
@@ -74,10 +138,6 @@ pub fn on_single_server(mut scenario: Scenario) -> Scenario {
         scenario.restarts = Some(Restarts::draw(&mut rng));
         // These locks are in no log, but a snapshot on the disk would keep them for ever.
         scenario.lock_contention.clear();
-    }
-    // A run without shard faults must answer every request, so it gets no short pages either.
-    if !scenario.shard_faults.is_empty() && rng.bool() {
-        scenario.shard_faults.short_page_percent = 30;
     }
     scenario
 }
@@ -172,6 +232,7 @@ pub fn scenario_of_bytes(bytes: &[u8]) -> Scenario {
     let mut scenario = on_single_server(with_program(seed, program));
     scenario.schedule.clients.clear();
     scenario.lock_contention.clear();
+    scenario.has_copies = false;
     scenario
 }
 
@@ -240,7 +301,7 @@ pub(crate) async fn run<D: Backend>(
     let Some(program) = &scenario.program else {
         return Ok(());
     };
-    let environment = environment(scenario, program, endpoints.len() > 1, clock);
+    let environment = environment::of(scenario, program, endpoints.len() > 1, clock);
     let driver = Driver::new(
         backend,
         endpoints,
@@ -249,50 +310,68 @@ pub(crate) async fn run<D: Backend>(
         environment,
         tally,
     );
+    run_and_judge(driver.with_copies(scenario.has_copies), tally).await
+}
+
+/// Runs the programs of a deployment, until one has ended after its last operation.
+///
+/// # Errors
+///
+/// The first anomaly.
+pub(crate) async fn run_in_deployment<D: Backend>(
+    backend: Arc<D>,
+    endpoints: &[String],
+    scenario: &Scenario,
+    mut stage: watch::Receiver<Stage>,
+    tally: &Tally,
+) -> Result<(), String> {
+    let program = scenario
+        .program
+        .as_ref()
+        .ok_or("a deployment needs a program")?;
+    for number in 0.. {
+        let environment = Environment {
+            has_earlier_run: number > 0,
+            ..environment::of(scenario, program, true, Clock::Simulated)
+        };
+        let seed = scenario.seed.nth(number);
+        let driver = || {
+            Driver::new(
+                Arc::clone(&backend),
+                endpoints,
+                program,
+                seed,
+                environment,
+                tally,
+            )
+        };
+        let is_cut_off = tokio::select! {
+            biased;
+            _ = stage.wait_for(|stage| *stage == Stage::Lossy) => true,
+            verdict = run_and_judge(driver().with_copies(scenario.has_copies), tally) => verdict.map(|()| false)?,
+        };
+        if !is_cut_off && *stage.borrow() == Stage::Finished {
+            break;
+        }
+        // A further loss may bring deleted keys back.
+        let mut needs_clean_up = is_cut_off;
+        while needs_clean_up {
+            drop(stage.wait_for(|stage| *stage != Stage::Lossy).await);
+            needs_clean_up = tokio::select! {
+                biased;
+                _ = stage.wait_for(|stage| *stage == Stage::Lossy) => true,
+                () = driver().clean_up() => false,
+            };
+        }
+    }
+    Ok(())
+}
+
+async fn run_and_judge<D: Backend>(driver: Driver<'_, D>, tally: &Tally) -> Result<(), String> {
     let Some(history) = Box::pin(driver.run()).await? else {
         tally.count(UNJUDGED);
         return Ok(());
     };
     tally.cover(coverage::of_history(&history));
     judge(&history)
-}
-
-fn environment(
-    scenario: &Scenario,
-    program: &Program,
-    is_cluster: bool,
-    clock: Clock,
-) -> Environment {
-    let milliseconds = |early, late| Tolerance {
-        early: Duration::from_millis(early),
-        late: Duration::from_millis(late),
-    };
-    let tolerance = match (clock, is_cluster) {
-        (Clock::Simulated, false) => milliseconds(3, 3),
-        // Faults last for at most six seconds, in which no time may count. The last change of a leader costs two more.
-        (Clock::Simulated, true) => milliseconds(500, 8_000),
-        // A busy machine may be late by any time.
-        (Clock::Real, _) => milliseconds(500, 600_000),
-    };
-    let is_calm = clock == Clock::Simulated
-        && !is_cluster
-        && scenario.shard_faults.is_empty()
-        && scenario.lock_contention.is_empty()
-        && scenario.restarts.is_none();
-    Environment {
-        tolerance,
-        is_cluster,
-        has_partitions: !program.partitions.is_empty(),
-        has_faults: !is_calm,
-        has_restarts: scenario.restarts.is_some() || (is_cluster && !is_calm),
-        has_short_pages: scenario.shard_faults.short_page_percent > 0,
-        has_small_budgets: scenario.setup
-            != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch),
-        // A real cluster may be in an upgrade.
-        has_old_protocol: match &scenario.cluster_plan {
-            Some(plan) => plan.held_protocol.is_some(),
-            None => is_cluster,
-        },
-        has_large_results: program.has(Feature::LargeValues) || program.has(Feature::ManyKeys),
-    }
 }

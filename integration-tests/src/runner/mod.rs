@@ -10,11 +10,12 @@ pub mod budgets;
 mod instrumentation;
 pub mod real_cluster;
 mod run;
-mod service;
+pub(crate) mod service;
 pub mod simulated;
 pub mod simulated_cluster;
 mod single_server;
 pub mod sockets;
+mod wall_clock;
 
 use std::collections::BTreeMap;
 

@@ -13,6 +13,7 @@ use std::{
     sync::Once,
 };
 
+use tokio::time::Instant;
 use trandb_database::{Shards, shards::BoxedShards};
 use trandb_server::LocalShards;
 
@@ -21,6 +22,7 @@ use super::{
     instrumentation::Instrumentation,
     run::{SIMULATED_ENDPOINT, ServiceUnderTest},
     single_server::WrapShards,
+    wall_clock,
 };
 use crate::scenario::Scenario;
 
@@ -43,9 +45,9 @@ fn run_on_boxed(scenario: &Scenario, shards: WrapShards<'_>) -> Run {
     ));
     let runtime = builder.enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
-    let instrumentation = {
+    let (instrumentation, origin) = {
         let _entered = runtime.enter();
-        Instrumentation::start()
+        (Instrumentation::start(), Instant::now())
     };
     let running = async {
         let service = ServiceUnderTest::new(scenario, &instrumentation, shards);
@@ -54,10 +56,9 @@ fn run_on_boxed(scenario: &Scenario, shards: WrapShards<'_>) -> Run {
         let finish_requests = async || {};
         service.run(SIMULATED_ENDPOINT, port, finish_requests).await
     };
-    let end = match catch_panics(|| runtime.block_on(running)) {
-        Ok(end) => end,
-        Err(panic) => RunEnd::Panicked(panic),
-    };
+    let run = || wall_clock::simulate(Some(origin), || catch_panics(|| runtime.block_on(running)));
+    let end = scenario.limits.apply_to(&instrumentation.tally, run);
+    let end = end.unwrap_or_else(RunEnd::Panicked);
     Run::new(scenario, &instrumentation, end)
 }
 

@@ -46,6 +46,8 @@ pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> BoxedShards;
 /// One process of the server. Its background tasks end with it.
 pub(super) struct Process {
     pub(super) app: App<BoxedShards>,
+    /// Serves the watches of all keys. It may have feeds of its own, so that the others filter their changes.
+    observer: App<BoxedShards>,
     pub(super) shards: FaultyShards<BoxedShards>,
     /// The innermost shards.
     pub(super) local: LocalShards,
@@ -75,8 +77,8 @@ pub(super) struct SingleServer<'a> {
 /// The clients' access to the currently running process.
 #[derive(Clone, Default)]
 pub(super) struct Port {
-    /// `None` while the server is down.
-    app: watch::Sender<Option<App<BoxedShards>>>,
+    /// The service and its observer. `None` while the server is down.
+    app: watch::Sender<Option<[App<BoxedShards>; 2]>>,
     /// The number of requests so far. `u64::MAX` after the last one.
     requests: watch::Sender<u64>,
 }
@@ -96,7 +98,7 @@ impl<'a> SingleServer<'a> {
             services: 0,
         };
         let (process, port) = (machine.start_process(), Port::default());
-        port.app.send_replace(Some(process.app.clone()));
+        port.app.send_replace(Some(process.apps()));
         Self {
             machine,
             process,
@@ -156,7 +158,7 @@ impl<'a> SingleServer<'a> {
             self.process = self.machine.start_process();
             self.database(Duration::ZERO).resolve_all().await;
             self.start_maintenance();
-            self.port.app.send_replace(Some(self.process.app.clone()));
+            self.port.app.send_replace(Some(self.process.apps()));
             trace.log("fault", format_args!("server started"));
         }
     }
@@ -171,6 +173,12 @@ impl<'a> SingleServer<'a> {
         // A copy, which no task of the old process can write to.
         self.machine.disk = self.machine.disk.duplicate();
         self.machine.disk.crash();
+    }
+}
+
+impl Process {
+    fn apps(&self) -> [App<BoxedShards>; 2] {
+        [self.app.clone(), self.observer.clone()]
     }
 }
 
@@ -203,10 +211,17 @@ impl Machine<'_> {
             scenario.clone(),
             self.instrumentation.clone(),
         ));
-        let context = self.next_context(Duration::ZERO);
-        let database = Database::new(BoxedShards::new(shards.clone()), context);
+        let mut new_app = || {
+            let context = self.next_context(Duration::ZERO);
+            let database = Database::new(BoxedShards::new(shards.clone()), context);
+            let database = database.with_identity(setup.epoch, Vec::new());
+            App::with_layers(database, http_settings(setup), programs::layers(scenario))
+        };
+        let app = new_app();
+        let has_observer = scenario.program.is_some() && scenario.seed.rng("observer").bool();
         Process {
-            app: App::with_layers(database, http_settings(setup), programs::layers(scenario)),
+            observer: if has_observer { new_app() } else { app.clone() },
+            app,
             shards,
             local,
             memory,
@@ -277,6 +292,7 @@ impl Port {
     /// Returns the running process, and the error with which its end breaks the connection.
     fn connect(
         &self,
+        request: &Request<Bytes>,
     ) -> Result<
         (
             InProcessBackend,
@@ -286,7 +302,12 @@ impl Port {
     > {
         let mut app = self.app.subscribe();
         let running = app.borrow_and_update().clone();
-        let running = running.ok_or_else(|| TransportError::not_sent("the server is down"))?;
+        let [service, observer] =
+            running.ok_or_else(|| TransportError::not_sent("the server is down"))?;
+        let mut parameters = request.uri().query().unwrap_or_default().split('&');
+        let watches_all =
+            request.uri().path() == "/watch" && parameters.any(|it| it == "prefix=w%2F");
+        let running = if watches_all { observer } else { service };
         self.requests
             .send_modify(|requests| *requests = requests.saturating_add(1));
         let broken = async move {
@@ -304,7 +325,7 @@ impl Backend for Port {
         request: Request<Bytes>,
         upload: Upload,
     ) -> Result<Response<Bytes>, TransportError> {
-        let (process, broken) = self.connect()?;
+        let (process, broken) = self.connect(&request)?;
         tokio::select! {
             biased;
             error = broken => Err(error),
@@ -317,7 +338,7 @@ impl Backend for Port {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<BodyStream>, TransportError> {
-        let (process, broken) = self.connect()?;
+        let (process, broken) = self.connect(&request)?;
         let mut broken = Box::pin(broken);
         let response = tokio::select! {
             biased;

@@ -3,10 +3,13 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_database::protocol::ProtocolVersion;
-use trandb_simulation::{Fault, FaultKind, draw_faults};
+use trandb_database::protocol::{OBSTACLES, ProtocolVersion};
+use trandb_simulation::{ClockRate, Fault, FaultKind, draw_faults};
 
-use super::failpoint::{CommitStage, Failpoint, FaultAction};
+use super::{
+    deployment::{Deployment, Operation},
+    failpoint::{CommitStage, Failpoint, FaultAction},
+};
 use crate::seed::Seed;
 
 /// Size and faults of a cluster. Times are in milliseconds after the clients started.
@@ -34,6 +37,9 @@ pub struct ClusterPlan {
     /// The protocol version at which the cluster stays, as during an upgrade. By default the newest.
     #[serde(default)]
     pub held_protocol: Option<ProtocolVersion>,
+    /// The disks and the operator. Without them the nodes are in memory, and only one is missing at a time.
+    #[serde(default)]
+    pub deployment: Option<Deployment>,
 }
 
 /// Largest offset between two clocks: six hours, in milliseconds.
@@ -53,6 +59,7 @@ impl ClusterPlan {
             failpoints: Vec::new(),
             faults_end_ms: 2_000,
             held_protocol: None,
+            deployment: None,
         }
     }
 
@@ -119,6 +126,73 @@ impl ClusterPlan {
         plan
     }
 
+    /// Draws a cluster with a [`Deployment`]. Half of the plans also have faults of links and processes.
+    pub fn of_deployment(seed: Seed) -> Self {
+        let mut rng = seed.rng("deployment");
+        let hosts = *rng.choice(&[3, 3, 3, 4, 4, 5]).unwrap_or(&3);
+        let deployment = Deployment::draw(&mut rng, hosts);
+        let has_upgrade = deployment.has(|it| matches!(it, Operation::Upgrade(..)));
+        let mut plan = Self {
+            initial_hosts: if deployment.begins_alone {
+                1
+            } else {
+                rng.usize(3..=hosts)
+            },
+            log_compact_at_bytes: *rng.choice(&[5_000, 20_000, 10_000_000]).unwrap_or(&5_000),
+            faults_end_ms: rng.u64(5_000..20_000),
+            held_protocol: has_upgrade.then_some(OBSTACLES),
+            deployment: Some(deployment),
+            ..Self::fault_free(hosts)
+        };
+        if rng.u8(..4) == 0 {
+            let drift = |host| {
+                (
+                    0,
+                    Fault::Drift {
+                        host,
+                        rate: ClockRate::draw(&mut rng),
+                    },
+                )
+            };
+            plan.faults.extend((1..=hosts).map(drift));
+        }
+        if rng.bool() {
+            let more = [Fault::LOSS, Fault::TRANSFER_LEADER, Fault::COMPACT_LOGS];
+            let kinds: Vec<FaultKind> = [Fault::KINDS, &more].concat();
+            plan.faults.extend(draw_faults(
+                &mut rng,
+                hosts,
+                (0, plan.faults_end_ms),
+                &kinds,
+            ));
+            plan.faults.push((plan.faults_end_ms + 1_500, Fault::Heal));
+            plan.failpoints = (0..rng.u8(..3))
+                .map(|_| draw_failpoint(&mut rng, plan.faults_end_ms))
+                .collect();
+        }
+        // A write that is held back could reach the keys of the next program.
+        plan.faults.retain(|(_, fault)| !holds_messages(*fault));
+        plan.failpoints
+            .retain(|it| it.action != FaultAction::HoldCoordinatorMessages);
+        plan
+    }
+
+    /// Whether messages may be delayed for seconds.
+    pub fn holds_messages(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| holds_messages(*fault))
+            || self
+                .failpoints
+                .iter()
+                .any(|it| it.action == FaultAction::HoldCoordinatorMessages)
+    }
+
+    /// Whether some clock runs fast.
+    pub fn has_drift(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|(_, fault)| matches!(fault, Fault::Drift { .. }))
+    }
+
     /// Doubles the shards early in the faults, with up to two failpoints in the splits.
     pub fn add_resharding(&mut self, seed: Seed) {
         let mut rng = seed.rng("splits");
@@ -136,6 +210,13 @@ impl ClusterPlan {
             });
         }
     }
+}
+
+fn holds_messages(fault: Fault) -> bool {
+    matches!(
+        fault,
+        Fault::HoldMessages { .. } | Fault::HoldHostMessages { .. } | Fault::HoldLeaderMessages
+    )
 }
 
 fn draw_failpoint(rng: &mut fastrand::Rng, before_ms: u64) -> Failpoint {
@@ -173,6 +254,7 @@ fn draw_failpoint(rng: &mut fastrand::Rng, before_ms: u64) -> Failpoint {
 pub(crate) enum PlanEdit {
     Faults { from: usize, count: usize },
     Failpoints { from: usize, count: usize },
+    Operations { from: usize, count: usize },
     Clocks,
 }
 
@@ -184,6 +266,10 @@ impl ClusterPlan {
         edits.extend(shrinking_ranges(self.faults.len()).map(faults));
         let failpoints = |(from, count)| PlanEdit::Failpoints { from, count };
         edits.extend(shrinking_ranges(self.failpoints.len()).map(failpoints));
+        let operations = self.deployment.as_ref().map_or(0, |it| it.operations.len());
+        edits.extend(
+            shrinking_ranges(operations).map(|(from, count)| PlanEdit::Operations { from, count }),
+        );
         edits.push(PlanEdit::Clocks);
         edits
     }
@@ -198,6 +284,11 @@ impl ClusterPlan {
         match edit {
             PlanEdit::Faults { from, count } => drop_some(&mut smaller.faults, from, count),
             PlanEdit::Failpoints { from, count } => drop_some(&mut smaller.failpoints, from, count),
+            PlanEdit::Operations { from, count } => {
+                if let Some(deployment) = &mut smaller.deployment {
+                    drop_some(&mut deployment.operations, from, count);
+                }
+            }
             PlanEdit::Clocks => smaller.clock_offsets_ms.fill(0),
         }
         smaller
@@ -229,6 +320,7 @@ impl fmt::Display for ClusterPlan {
             failpoints,
             faults_end_ms,
             held_protocol,
+            deployment,
         } = self;
         write!(f, "{hosts} nodes")?;
         if let Some(version) = held_protocol {
@@ -242,6 +334,9 @@ impl fmt::Display for ClusterPlan {
             ", {replicas} replicas, clock offsets {clock_offsets_ms:?} ms, log compaction at \
              {log_compact_at_bytes} bytes, faults end after {faults_end_ms} ms"
         )?;
+        if let Some(deployment) = deployment {
+            writeln!(f, "{deployment}")?;
+        }
         for (at, fault) in faults {
             writeln!(f, "{at:>7} ms  {fault:?}")?;
         }

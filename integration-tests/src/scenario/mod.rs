@@ -5,7 +5,9 @@
 //! the sizes of values, and the limits of the server.
 
 mod cluster_plan;
+mod deployment;
 mod failpoint;
+mod limits;
 mod shrink;
 
 use std::fmt;
@@ -20,7 +22,9 @@ use trandb_model::generator::Program;
 pub use self::shrink::{ScenarioTree, shrink, strategy};
 pub use self::{
     cluster_plan::ClusterPlan,
+    deployment::{Deployment, Operation},
     failpoint::{CommitStage, Failpoint, FaultAction, TransactionKind},
+    limits::SmallLimits,
 };
 use crate::{
     faults::{
@@ -57,6 +61,12 @@ pub struct Scenario {
     /// A [program](crate::programs) that runs beside the clients.
     #[serde(default)]
     pub program: Option<Program>,
+    /// Whether a continuous backup and a mirror run beside the program.
+    #[serde(default)]
+    pub has_copies: bool,
+    /// The limits that a simulation lowers.
+    #[serde(default)]
+    pub limits: SmallLimits,
 }
 
 /// Settings of the server.
@@ -162,7 +172,14 @@ impl Scenario {
             setup,
             cluster_plan: None,
             program: None,
+            has_copies: false,
+            limits: SmallLimits::default(),
         }
+    }
+
+    /// The disks and the operations of a simulated cluster.
+    pub fn deployment(&self) -> Option<&Deployment> {
+        self.cluster_plan.as_ref()?.deployment.as_ref()
     }
 
     /// The patterns of the program.
@@ -242,6 +259,12 @@ impl fmt::Display for Scenario {
         }
         if let Some(program) = &self.program {
             writeln!(f, "program: {program}")?;
+        }
+        if self.has_copies {
+            writeln!(f, "with a continuous backup and a mirror")?;
+        }
+        if !self.limits.0.is_empty() {
+            writeln!(f, "limits: {:?}", self.limits.0)?;
         }
         self.schedule.fmt(f)
     }

@@ -8,6 +8,7 @@ use proptest::{
     strategy::{NewTree, Strategy, ValueTree},
     test_runner::{Config, TestCaseError, TestError, TestRunner},
 };
+use trandb_engine::Limit;
 
 use super::{Scenario, Setup};
 use crate::{
@@ -84,6 +85,9 @@ enum Edit {
     Feature(Feature),
     /// Removes this many calls from the end of the program.
     Calls(usize),
+    /// Gives one limit its default, or all of them.
+    Limit(Option<Limit>),
+    Copies,
     Client(usize),
     AllNetworkFaults,
     ShardFaults,
@@ -186,6 +190,8 @@ fn edits(scenario: &Scenario) -> Vec<Edit> {
     if let Some(plan) = &scenario.cluster_plan {
         edits.extend(plan.edits().into_iter().map(Edit::ClusterPlan));
     }
+    edits.extend([Edit::Copies, Edit::Limit(None)]);
+    edits.extend(scenario.limits.0.keys().copied().map(Some).map(Edit::Limit));
     if let Some(program) = &scenario.program {
         edits.extend([64, 32, 16, 8, 4, 2, 1].map(Edit::Calls));
         edits.extend(program.features.iter().copied().map(Edit::Feature));
@@ -253,6 +259,11 @@ fn apply(scenario: &Scenario, edit: Edit) -> Option<Scenario> {
             let calls = &mut smaller.program.as_mut()?.calls;
             *calls = calls.checked_sub(count)?;
         }
+        Edit::Limit(limit) => smaller
+            .limits
+            .0
+            .retain(|it, _| limit.is_some_and(|limit| limit != *it)),
+        Edit::Copies => smaller.has_copies = false,
         Edit::Client(client) => {
             if client >= clients.len() || clients.len() == 1 {
                 return None;

@@ -4,17 +4,20 @@ use std::time::Duration;
 
 use trandb_cluster::protocol::ProtocolVersion;
 use trandb_integration_tests::{
-    campaign::search_with_shrink_time,
+    campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
-    programs::{self, Feature},
+    programs::{self, Feature, PROMOTED, RESTORED},
     runner::simulated_cluster::{adapt_scenario, run_on_simulated_cluster},
-    scenario::{ClusterPlan, CommitStage, Scenario},
+    scenario::{ClusterPlan, CommitStage, Scenario, SmallLimits},
     seed::{Seed, Seeds},
     workloads,
 };
 
 /// Default number of runs per test.
 const SEEDS: u64 = 2;
+
+/// Default number of deployments.
+const DEPLOYMENT_SEEDS: u64 = 30;
 
 /// Time limit for shrinking a failing run.
 pub(crate) const SHRINK_TIME: Duration = Duration::from_mins(2);
@@ -45,6 +48,38 @@ fn blind_writes() {
 #[test]
 fn programs() {
     run_programs("seeds::programs", programs::scenario, None, &[]);
+}
+
+/// Programs on disks, beside an operator.
+#[test]
+fn deployments() {
+    let seeds = Seeds::from_env(DEPLOYMENT_SEEDS);
+    let (test, draw) = ("seeds::deployments", programs::deployment);
+    let counts = search_with_shrink_time(SHRINK_TIME, test, &seeds, draw, run_on_simulated_cluster);
+    let counts = counts.unwrap_or_else(|found| panic!("{found}"));
+    // Other seeds may miss a rare operation.
+    if seeds.is_default() && !is_single_run(&seeds) {
+        assert_reaches_everything(&counts);
+    }
+}
+
+/// Fails if the deployments lack an operation, a copy, or a limit that a single server cannot reach.
+fn assert_reaches_everything(counts: &Counts) {
+    let operations = "Kill Stop Start Return Rebuild Remove Recover Reshard SetReplicas SetLeaderZone Upgrade Move \
+                      CutPower StallDisk FillDisk StepClock LeapClock Convert";
+    let operations = operations
+        .split(' ')
+        .map(|name| format!("operation {name}"));
+    let mut missing: Vec<_> = operations
+        .chain([RESTORED, PROMOTED, "dead node returned"].map(str::to_owned))
+        .collect();
+    missing.retain(|name| !counts.faults.contains_key(name));
+    let limits = SmallLimits::OF_CLUSTERS
+        .iter()
+        .copied()
+        .map(SmallLimits::coverage_name);
+    missing.extend(limits.filter(|name| !counts.coverage.contains(name)));
+    assert!(missing.is_empty(), "never occurred: {missing:#?}");
 }
 
 /// The other tests draw several shards. Here a doubling is the first one.
@@ -171,7 +206,10 @@ fn run_programs(
         for failpoint in plan.failpoints.iter_mut().step_by(2) {
             failpoint.stage = *rng.choice(stages).unwrap_or(&failpoint.stage);
         }
-        let scenario = adapt_scenario(scenario(seed), plan);
+        let mut scenario = adapt_scenario(scenario(seed), plan);
+        if held_protocol.is_none() {
+            scenario = programs::with_limits_and_copies(scenario);
+        }
         if held_protocol.is_none() && seed.rng("budgets").u8(..4) == 0 {
             return programs::with_small_budgets(scenario);
         }

@@ -10,17 +10,19 @@ use trandb_database::{
     hook::{Hook, Hooked},
     shards::ShardError,
 };
-use trandb_engine::{Command, Query, QueryReply, Reply, ShardId};
+use trandb_engine::{Command, Limit, Query, QueryReply, Reply, ShardId};
 use trandb_integration_tests::{
     campaign::{is_single_run, search},
     counts::Counts,
     faults::restarts::Restarts,
     in_process::InProcessServer,
     programs::{
-        Feature, UNJUDGED, on_single_server, scenario, scenario_with, with_outage, with_partitions,
+        Feature, PROMOTED, RESTORED, UNJUDGED, on_single_server, scenario, scenario_with,
+        with_outage, with_partitions,
     },
     raw_http::Request,
     runner::{RunEnd, budgets::OUTCOMES_FULL, run_simulated, run_simulated_on},
+    scenario::SmallLimits,
     seed::{Seed, Seeds},
 };
 use trandb_model::coverage;
@@ -34,7 +36,6 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
         &[
             " x-request-id",
             "error key_too_long",
-            "error value_too_large",
             "error transaction_too_large",
         ],
     ),
@@ -169,11 +170,16 @@ fn assert_covers_everything(counts: &Counts) {
             "snapshot_lost",
             "outside_snapshot",
             "session_ended",
+            "session_full",
             "session_required",
             "outcomes_full",
         ]
         .map(coverage::error),
     );
+    let limits = Limit::ALL
+        .iter()
+        .filter(|limit| !SmallLimits::OF_CLUSTERS.contains(limit));
+    missing.extend(limits.copied().map(SmallLimits::coverage_name));
     missing.retain(|part| !counts.coverage.contains(part));
     for ending in ELSEWHERE.iter().flat_map(|(_, endings)| *endings) {
         let before = missing.len();
@@ -185,7 +191,8 @@ fn assert_covers_everything(counts: &Counts) {
         "coordinator crashed",
         "lock round crashed",
         "shard response lost",
-        "page cut short",
+        RESTORED,
+        PROMOTED,
         "server crashed",
         "server stopped",
         "shard down",

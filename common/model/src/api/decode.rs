@@ -1,5 +1,7 @@
 //! Turns HTTP responses into replies.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::Response;
@@ -19,7 +21,13 @@ impl Call {
             304 => version(response).map(Reply::NotModified),
             status => problem(self, status, response, &json).map(Reply::Failed),
         };
-        reply.unwrap_or_else(|| Reply::Malformed(format!("{:.1000}", format!("{response:?}"))))
+        let malformed = || Reply::Malformed(format!("{:.1000}", format!("{response:?}")));
+        let mut reply = reply.unwrap_or_else(malformed);
+        if let Reply::Rows(found) = &mut reply {
+            let age = header(response, "trandb-stale").and_then(|age| age.parse().ok());
+            found.age = age.map(Duration::from_millis);
+        }
+        reply
     }
 }
 
@@ -90,7 +98,7 @@ fn problem(call: &Call, status: u16, response: &Response<Bytes>, json: &Json) ->
         .map_or(&[][..], |transaction| &transaction.checks);
     for row in list(&json["failed"]) {
         if row["session"].is_string() {
-            problem.session = text(&row["session"]);
+            problem.sessions.extend(text(&row["session"]));
             continue;
         }
         // If the transaction checks only versions, the key identifies the check.
@@ -171,6 +179,7 @@ fn read(query: &Query, response: &Response<Bytes>, json: &Json) -> Option<Reply>
         Query::Values(keys) => found(keys, list(&json["values"]))?,
         Query::Page(_) => page(json)?,
         Query::List { .. } => Rows {
+            age: None,
             rows: json["keys"]
                 .as_array()?
                 .iter()
@@ -259,6 +268,7 @@ fn page(json: &Json) -> Option<Rows> {
         folders: Vec::new(),
         covered: Some((range, text(&bounds["version"]))),
         is_consistent: true,
+        age: None,
     })
 }
 

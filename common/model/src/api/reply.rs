@@ -1,6 +1,6 @@
 //! The replies to calls, and the changes that watches deliver.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
@@ -74,8 +74,8 @@ pub struct Problem {
     pub write: usize,
     /// The indexes of the checks that have failed, each with the version that its key had.
     pub failed: Vec<(usize, Option<Version>)>,
-    /// The id of a session that has ended.
-    pub session: Option<Id>,
+    /// The ids of the sessions that have ended or are full.
+    pub sessions: Vec<Id>,
     /// Whether the error says only that an earlier request with the same id has failed.
     pub names_earlier_request: bool,
 }
@@ -119,6 +119,8 @@ pub struct Rows {
     pub covered: Option<(Range, Option<Version>)>,
     /// Whether a listing says that it is of one moment.
     pub is_consistent: bool,
+    /// The age that a stale read reports, if it knows one.
+    pub age: Option<Duration>,
 }
 
 /// The response to a transaction that is committed.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::api::{Call, Check, Key, Reply, Request, Rows, Session, Snapshot, Version};
+use crate::api::{Call, Check, Id, Key, Reply, Request, Rows, Session, Snapshot, Version};
 
 /// The facts that the clients of a run have learned. Any fact may be outdated.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ pub(super) struct Knowledge {
     pub(super) snapshots: Vec<Snapshot>,
     /// The requests with an id that was not acknowledged.
     pub(super) sent: Vec<Sent>,
+    /// The ids that were acknowledged.
+    pub(super) acknowledged: Vec<Id>,
 }
 
 /// A request with an id.

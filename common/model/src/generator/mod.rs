@@ -19,7 +19,7 @@ pub use self::{
     program::{Feature, Program},
 };
 use crate::{
-    api::{Call, Key, PREFIX, Range, Reply, Request, Snapshot, Token, WatchRequest},
+    api::{Call, Id, Key, PREFIX, Range, Reply, Request, Snapshot, Token, WatchRequest},
     spec::{ADMIN, STRANGER, TOKENS},
 };
 
@@ -138,6 +138,11 @@ impl Generator {
     /// All snapshots that the run has opened.
     pub fn snapshots(&self) -> Vec<Snapshot> {
         self.known.snapshots.clone()
+    }
+
+    /// The ids whose outcomes the run has acknowledged.
+    pub fn acknowledged(&self) -> Vec<Id> {
+        self.known.acknowledged.clone()
     }
 
     fn has(&self, feature: Feature) -> bool {

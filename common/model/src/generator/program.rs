@@ -40,7 +40,7 @@ pub enum Feature {
     Rights,
     /// The requests of operators and monitors.
     Operators,
-    /// Backups. They use a thread, so a simulation has none.
+    /// Backups. They use a thread, so only a simulated cluster can repeat them.
     Backups,
     /// Illegal requests.
     Mistakes,

@@ -132,6 +132,9 @@ impl Generator {
             return;
         };
         let sent = self.known.sent.remove(index);
+        self.known
+            .acknowledged
+            .extend(sent.request.call.id().cloned());
         // About half of the transactions are acknowledged by receipt, and the rest by key.
         if let Some(receipt) = sent
             .receipt

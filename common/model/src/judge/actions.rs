@@ -48,6 +48,8 @@ pub(super) enum Fact<'a> {
     Fails(&'a Check),
     /// The write gets the error with this code.
     DoesNotApply(&'a Write, &'a str),
+    /// A session may have no room for the keys of the transaction.
+    Overfills(&'a Transaction),
     /// Exactly the events before the cut have happened.
     IsAt(Cut),
     /// A fact that another call has shown.
@@ -137,7 +139,11 @@ impl Fact<'_> {
             Self::HasCount(ranges, _) | Self::HasAbout(ranges, ..) => ranges.clone(),
             Self::Fails(check) => Vec::from_iter(check.keys()),
             Self::DoesNotApply(write, _) => vec![write.keys()],
-            Self::Shows(_) | Self::HasKey(_) | Self::IsAt(_) | Self::ShownBy(..) => Vec::new(),
+            Self::Shows(_)
+            | Self::HasKey(_)
+            | Self::Overfills(_)
+            | Self::IsAt(_)
+            | Self::ShownBy(..) => Vec::new(),
         }
     }
 
@@ -222,6 +228,10 @@ impl Fact<'_> {
             Self::DoesNotApply(write, code) => (
                 store.error_of(write) == Some(code),
                 "a write is refused although it applies",
+            ),
+            Self::Overfills(transaction) => (
+                store.may_overfill(transaction),
+                "a session is full although it has room",
             ),
             Self::IsAt(Cut { before, after }) => (
                 before.iter().all(|event| has_happened[*event])

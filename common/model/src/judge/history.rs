@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use crate::{
     api::{Change, Key, Reply, Request, Row, WatchRequest},
-    spec::{Now, Tolerance},
+    spec::{Now, SizeLimits, Tolerance},
 };
 
 /// A moment of a run.
@@ -38,6 +38,18 @@ pub struct Environment {
     pub has_old_protocol: bool,
     /// Whether results may be too large to be retained.
     pub has_large_results: bool,
+    /// Whether even small results may be too large to be retained.
+    pub retains_few_results: bool,
+    /// Whether a disk may be full.
+    pub has_full_disks: bool,
+    /// Whether the server may drop changes that a watch still needs.
+    pub may_drop_changes: bool,
+    /// Whether an earlier run has used the keys. An old replica may still show them.
+    pub has_earlier_run: bool,
+    /// The most by which the reported age of a stale read is too low. `None` if there is no bound.
+    pub age_error: Option<Duration>,
+    /// The limits of sizes.
+    pub limits: SizeLimits,
 }
 
 /// One request and its reply.
@@ -124,6 +136,17 @@ impl fmt::Display for Watch {
     }
 }
 
+/// The keys of a database that was restored from a continuous backup, or of a mirror that was promoted.
+#[derive(Debug, Clone)]
+pub struct Copied {
+    /// The kind of the copy, for reports.
+    pub name: &'static str,
+    /// The copy has all writes that were acknowledged before this time.
+    pub complete_until: Duration,
+    /// The keys, with their values and times to live.
+    pub rows: Vec<Row>,
+}
+
 /// Everything that the clients of a run have seen. The keys of the run had no values at its beginning.
 #[derive(Debug, Clone, Default)]
 pub struct History {
@@ -135,6 +158,8 @@ pub struct History {
     pub events: Vec<Event>,
     /// Further watches.
     pub watches: Vec<Watch>,
+    /// The copies that were made during the run.
+    pub copies: Vec<Copied>,
 }
 
 impl History {

@@ -4,14 +4,17 @@
 //! Those events name the order of the changes of each key, and their versions. The judge checks them as well.
 //!
 //! 1. `responses` checks each reply by itself: rights, errors, and the form of pages.
-//! 2. `outcomes`, `snapshots`, `stale_reads` and `watches` check the rules that span several calls.
+//! 2. `outcomes`, `acknowledgements`, `snapshots`, `stale_reads`, `watches` and `copies` check the rules that span several
+//!    calls.
 //! 3. `steps` splits the calls into steps, each of which has to happen at one moment.
 //! 4. `search` looks for an order of the steps that agrees with real time, the events and the specification.
 //!
 //! So a call that should change nothing is judged too: any change would be an event without a cause, or would show in a
 //! later read.
 
+mod acknowledgements;
 mod actions;
+mod copies;
 mod folders;
 mod history;
 mod outcomes;
@@ -24,7 +27,10 @@ mod steps;
 mod tests;
 mod watches;
 
-pub use self::history::{Environment, Event, History, Moment, Record, Watch};
+pub use self::{
+    acknowledgements::FORGOTTEN_WITHIN,
+    history::{Copied, Environment, Event, History, Moment, Record, Watch},
+};
 
 /// Judges a history.
 ///
@@ -32,11 +38,14 @@ pub use self::history::{Environment, Event, History, Moment, Record, Watch};
 ///
 /// The first anomaly. Its text begins with the kind of the anomaly.
 pub fn judge(history: &History) -> Result<(), String> {
-    let history = &stale_reads::check_and_remove(history)?;
+    let mut history = stale_reads::check_and_remove(history)?;
+    acknowledgements::check_and_remove(&mut history)?;
+    let history = &history;
     for record in &history.records {
         responses::check(record, history).map_err(|anomaly| format!("{anomaly}: {record}"))?;
     }
     watches::check_order(history)?;
     snapshots::check_lifetimes(history)?;
-    search::find_order(&steps::of(history)?, history)
+    search::find_order(&steps::of(history)?, history)?;
+    copies::check(history)
 }

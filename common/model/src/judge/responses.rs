@@ -77,6 +77,9 @@ fn check_transient(
     // A full budget fails the strict readiness check, whatever the parameter's value.
     let is_strict = matches!(call, Call::Probe(probe) if probe.line.contains("/readyz?strict"));
     match problem.status {
+        507 if problem.code == "disk_full" => {
+            ensure(environment.has_full_disks, "a disk is full without a cause")
+        }
         507 => ensure(
             environment.has_small_budgets && !only_frees,
             "a request is refused for lack of memory",
@@ -115,19 +118,24 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
         // One backup runs at a time.
         Call::Read(Query::Backup, _) => &["conflict", "cluster_conflict"],
         Call::Write(_) if problem.code == "conflict" => {
-            return matches!(&*problem.reason, "session_ended" | "session_required");
+            return matches!(
+                &*problem.reason,
+                "session_ended" | "session_full" | "session_required"
+            );
         }
         Call::Write(_) => &[
             "precondition_failed",
             "key_not_found",
             "not_an_integer",
             "integer_overflow",
+            "value_too_large",
         ],
         Call::Commit(_) => &[
             "conflict",
             "key_not_found",
             "not_an_integer",
             "integer_overflow",
+            "value_too_large",
         ],
         Call::Status(_) => &["transaction_not_found"],
         Call::RenewSession(_) => return problem.reason == "session_ended",
@@ -195,7 +203,11 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 .filter(|other| other.request.call == *call);
             let may_omit = match transaction.id {
                 Some(_) if !environment.has_faults && copies.count() == 1 => false,
-                Some(_) => environment.has_large_results || environment.has_small_budgets,
+                Some(_) => {
+                    environment.has_large_results
+                        || environment.retains_few_results
+                        || environment.has_small_budgets
+                }
                 None => environment.has_faults,
             };
             ensure(

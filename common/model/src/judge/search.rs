@@ -38,7 +38,7 @@ pub(super) fn find_order(steps: &[Step<'_>], history: &History) -> Result<(), St
         predecessors: predecessors(history),
     };
     let mut first = State {
-        store: Store::default(),
+        store: Store::new(history.environment.limits),
         has_happened: vec![false; history.events.len()],
         begun: 0,
         pending: Vec::new(),

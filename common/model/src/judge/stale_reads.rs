@@ -1,12 +1,13 @@
-//! The rule of stale reads: they show only values that were committed before the response, however long ago.
+//! The rules of stale reads: they show only values that were committed before the response, and none that had been
+//! replaced for longer than the reported age.
 //!
 //! A single server has no old replica, so there a stale read is judged like any other.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 
-use super::{History, Record, responses, watches::cause};
+use super::{Event, History, Record, responses, watches::cause};
 use crate::api::{Call, ChangeKind, Query, Reply, Row};
 
 /// Judges the stale reads of a cluster. Returns the history that the other rules judge.
@@ -33,9 +34,21 @@ fn check(record: &Record, query: &Query, history: &History) -> Result<(), &'stat
         ranges.iter().any(|range| range.includes(key))
             && record.request.token.is_none_or(|token| token.reads(key))
     };
+    let current_at = current_at(record, history);
     match &record.reply {
         Reply::Rows(found) if !found.rows.iter().all(|row| may_show(&row.key)) => {
             Err("a stale read has a foreign key")
+        }
+        _ if history.environment.has_earlier_run && current_at.is_none() => Ok(()),
+        Reply::Rows(found)
+            if current_at.is_some_and(|time| {
+                found
+                    .rows
+                    .iter()
+                    .any(|row| was_replaced(row, time, history))
+            }) =>
+        {
+            Err("a stale read is older than its age")
         }
         Reply::Rows(found)
             if !found
@@ -57,6 +70,28 @@ fn check(record: &Record, query: &Query, history: &History) -> Result<(), &'stat
         }
         _ => Ok(()),
     }
+}
+
+/// A time of the run whose acknowledged writes the replica must have had, by the age that it reports.
+fn current_at(read: &Record, history: &History) -> Option<Duration> {
+    let Reply::Rows(found) = &read.reply else {
+        return None;
+    };
+    read.invoked
+        .time
+        .checked_sub(found.age? + history.environment.age_error?)
+}
+
+/// Whether a write that has replaced `row` was acknowledged before `time`.
+fn was_replaced(row: &Row, time: Duration, history: &History) -> bool {
+    let of_key = |event: &&Event| event.keys().any(|key| *key == row.key);
+    let has_row = |event: &Event| {
+        let mut written = event.changes.iter().map(|change| &change.row);
+        written.any(|it| (&it.key, &it.version) == (&row.key, &row.version))
+    };
+    let events = history.events.iter().filter(of_key);
+    let mut later = events.skip_while(|event| !has_row(event)).skip(1);
+    later.any(|event| cause(event, history).is_some_and(|(write, _)| write.completed.time < time))
 }
 
 /// Whether an event has `row`, and its write was sent before the response to `read`.

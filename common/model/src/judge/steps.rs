@@ -120,16 +120,31 @@ impl<'a> Splitter<'a> {
         let (transaction, environment) = (attempt.transaction, &self.history.environment);
         let observe = |fact| Action::Observe(vec![fact]);
         if problem.reason == "session_ended" {
-            let named = problem.session.as_ref();
-            let session = transaction
-                .sessions()
-                .find(|session| named.is_none_or(|id| *id == session.id));
-            return Ok(vec![Action::SeeEnded(
-                &session.ok_or("a refusal names a foreign session")?.id,
-            )]);
+            let is_own = |id: &Id| transaction.sessions().any(|session| session.id == *id);
+            if !problem.sessions.iter().all(is_own) {
+                return Err("a refusal names a foreign session");
+            }
+            let mut ended: BTreeSet<_> = problem.sessions.iter().collect();
+            // Of several sessions, all but one may merely be full.
+            if ended.len() > 1 && environment.limits.session_keys.is_some() {
+                return Ok(Vec::new());
+            }
+            if ended.is_empty() {
+                ended.insert(
+                    &transaction
+                        .sessions()
+                        .next()
+                        .ok_or("a refusal names no session")?
+                        .id,
+                );
+            }
+            return Ok(ended.into_iter().map(Action::SeeEnded).collect());
+        }
+        if problem.reason == "session_full" {
+            return Ok(vec![observe(Fact::Overfills(transaction))]);
         }
         let lacks_session = problem.reason == "session_required";
-        if matches!(problem.status, 404 | 422) || lacks_session {
+        if matches!(problem.status, 404 | 413 | 422) || lacks_session {
             let error = if lacks_session {
                 &problem.reason
             } else {

@@ -12,7 +12,7 @@ mod view;
 pub use self::{
     rights::{ADMIN, STRANGER, TOKENS},
     sessions::Sessions,
-    store::{Effect, Entry, Refusal, Store},
+    store::{Effect, Entry, Refusal, SizeLimits, Store},
     time::{Now, Tolerance},
     view::{TtlShown, View},
 };

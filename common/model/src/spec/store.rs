@@ -1,7 +1,7 @@
 //! The state of a database, and what a transaction does to it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{Hash, Hasher},
 };
 
@@ -16,6 +16,18 @@ pub struct Store {
     entries: BTreeMap<Key, Entry>,
     /// The sessions.
     pub sessions: Sessions,
+    limits: SizeLimits,
+}
+
+/// The limits of a database that a run can reach. `None` is a limit beyond all of its calls.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct SizeLimits {
+    /// The largest value that an append leaves, in bytes.
+    pub appended_value_bytes: Option<usize>,
+    /// The most keys of one session in one shard.
+    pub session_keys: Option<usize>,
+    /// Whether all keys are in one shard, so that the limit of a session is exact.
+    pub has_one_shard: bool,
 }
 
 /// The state of a key that has a value.
@@ -81,6 +93,8 @@ pub enum Refusal {
     Write(usize, &'static str),
     /// The session has ended.
     SessionEnded(Id),
+    /// The session would have too many keys.
+    SessionFull(Id),
     /// The transaction looks at a key that has certainly expired.
     Expired(Key),
 }
@@ -107,6 +121,14 @@ impl Effect {
 }
 
 impl Store {
+    /// An empty database.
+    pub fn new(limits: SizeLimits) -> Self {
+        Self {
+            limits,
+            ..Self::default()
+        }
+    }
+
     /// The state of a key.
     pub fn get(&self, key: &str) -> Option<&Entry> {
         self.entries.get(key)
@@ -166,6 +188,12 @@ impl Store {
             self.write(write, now, &mut effect)
                 .map_err(|code| Refusal::Write(index, code))?;
         }
+        if let Some(session) = self
+            .overfilled(&effect)
+            .filter(|_| self.limits.has_one_shard)
+        {
+            return Err(Refusal::SessionFull(session.clone()));
+        }
         let dependent = transaction
             .writes
             .iter()
@@ -179,6 +207,36 @@ impl Store {
             Some(key) => Err(Refusal::Expired(key.clone())),
             None => Ok(effect),
         }
+    }
+
+    /// A session that has too many keys after `effect`.
+    fn overfilled<'a>(&self, effect: &'a Effect) -> Option<&'a Id> {
+        let most = self.limits.session_keys?;
+        let written = || effect.entries.values().flatten();
+        let sessions: BTreeSet<_> = written().filter_map(|it| it.session.as_ref()).collect();
+        sessions.into_iter().find(|id| {
+            let kept = self
+                .keys_of(id)
+                .filter(|key| !effect.entries.contains_key(*key));
+            let joined = written().filter(|entry| entry.session.as_ref() == Some(id));
+            kept.count() + joined.count() > most
+        })
+    }
+
+    /// Whether a session of the transaction would have too many keys, if they were all in one shard.
+    pub(crate) fn may_overfill(&self, transaction: &Transaction) -> bool {
+        transaction.sessions().any(|session| {
+            let joins = |write: &&Write| write.session() == Some(session);
+            let joining = transaction
+                .writes
+                .iter()
+                .filter(joins)
+                .filter_map(Write::key);
+            let keys: BTreeSet<_> = joining.chain(self.keys_of(&session.id)).collect();
+            self.limits
+                .session_keys
+                .is_some_and(|most| keys.len() > most)
+        })
     }
 
     /// The code or the reason of the error that a write gets in this state.
@@ -304,6 +362,10 @@ impl Store {
             Update::Max(least) => self.integer(key, *least)?.max(*least),
             Update::Append(suffix) => {
                 let old = self.get(key).map_or(&[][..], |entry| &entry.value);
+                let most = self.limits.appended_value_bytes.unwrap_or(usize::MAX);
+                if old.len() + suffix.len() > most {
+                    return Err("value_too_large");
+                }
                 return Ok([old, suffix].concat().into());
             }
         };

@@ -72,7 +72,12 @@ pub fn find_membership_divergence<'a>(
             placement.is_some_and(|placement| group.voters == [placement.voters.clone()])
         };
         if !status.ready || !status.groups.iter().all(is_as_desired) {
-            return Some(format!("host {host} is not ready: {status:?}"));
+            let is_wrong = |group: &&GroupStatus| !group.ready || !is_as_desired(group);
+            let groups: Vec<_> = status.groups.iter().filter(is_wrong).collect();
+            let problems = &status.problems;
+            return Some(format!(
+                "host {host} is not ready: {problems:?}, {groups:?}"
+            ));
         }
     }
     None

@@ -88,6 +88,11 @@ impl Invariants {
         self.persistent_state.expect_replay(node);
     }
 
+    /// Announces that a node starts from an earlier copy of its disk.
+    pub fn expect_earlier_disk(&mut self) {
+        self.persistent_state = PersistentState::default();
+    }
+
     /// Checks all live nodes. Each comes with its host and the number of its process. `check` gets
     /// each replica that has applied new entries.
     ///

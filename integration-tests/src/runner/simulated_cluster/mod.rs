@@ -9,6 +9,7 @@
 //! state               running processes and active failpoints, shared by all layers
 //! turmoil             network between the processes
 //! ClusterPlan         faults of processes and links, clock offsets: part of the scenario
+//! operator, recovery  the operations of a deployment, on machines with disks
 //! simulation          phase with faults, then convergence and final checks
 //! ```
 //!
@@ -17,8 +18,12 @@
 
 mod adapt;
 mod failpoints;
+mod machine;
+mod operator;
 mod process;
+mod recovery;
 mod simulation;
+mod single_server;
 mod state;
 
 pub use self::{adapt::adapt_scenario, simulation::run_on_simulated_cluster};

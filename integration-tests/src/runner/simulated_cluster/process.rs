@@ -2,10 +2,7 @@
 
 use std::{
     num::{NonZeroU8, NonZeroU16},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -32,13 +29,15 @@ use trandb_engine::LogTime;
 use trandb_http::Phase;
 use trandb_server::App;
 use trandb_simulation::{
-    SharedState, SimulatedListener, SimulatedNetwork, host_name, peer_address, random_source,
-    spawn, with_seed,
+    SharedState, SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn,
+    with_seed, zone_name,
 };
+use trandb_storage::{Fsync, disk::SimulatedDisk};
 
 use super::{
     failpoints::Failpoints,
-    state::{ChunkSender, Process, QueuedRequest, SharedCluster},
+    single_server,
+    state::{ChunkSender, ClusterState, Process, QueuedRequest, SharedCluster},
 };
 use crate::{
     faults::{
@@ -49,16 +48,17 @@ use crate::{
     runner::{
         instrumentation::Instrumentation,
         service::{InProcessBackend, http_settings},
+        wall_clock,
     },
     scenario::{ClusterPlan, Scenario},
 };
 
-/// Start of the slowest clock, in milliseconds since 1970.
-const CLOCK_START_MS: u64 = 1_700_000_000_000;
-
 /// Time that a graceful stop allows for requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const NODE_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for one `trandb cluster recover`.
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Parts shared by all processes of a run.
 pub(super) struct RunContext {
@@ -74,7 +74,7 @@ pub(super) fn endpoint(host: usize) -> String {
     format!("http://{}", host_name(host))
 }
 
-/// Backend that queues requests for the processes.
+/// Backend that queues requests for the processes. A deployment has a load balancer, which skips hosts that are down.
 pub(super) struct ProcessBackend(pub(super) SharedCluster);
 
 impl Backend for ProcessBackend {
@@ -121,6 +121,9 @@ impl ProcessBackend {
             let cluster = self.0.lock();
             let mut processes = cluster.processes.iter();
             let process = processes.find(|(host, _)| endpoint(**host) == text);
+            let is_balanced = !cluster.machines.is_empty();
+            let process =
+                process.or_else(|| cluster.processes.first_key_value().filter(|_| is_balanced));
             process.is_some_and(|(_, process)| process.requests.send(request).is_ok())
         };
         if !sent {
@@ -146,24 +149,38 @@ pub(super) async fn run(
     with_seed(seed, run_process(host, incarnation, context, cluster)).await
 }
 
-fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
+fn node_config(
+    host: usize,
+    incarnation: u64,
+    context: &RunContext,
+    cluster: &ClusterState,
+) -> Config {
     let RunContext { scenario, plan, .. } = context;
     let rng = scenario.seed.rng(&format!("node {incarnation}"));
-    let founds = host <= plan.initial_hosts;
+    let machine = cluster.machines.get(&host);
+    let founds = machine.map_or(host <= plan.initial_hosts, |machine| machine.is_founder);
+    // The operator of a deployment lists all hosts, once the cluster exists.
+    let seeds = if founds && (machine.is_none() || incarnation <= plan.initial_hosts as u64) {
+        plan.initial_hosts
+    } else {
+        plan.hosts
+    };
+    let held_protocol = plan
+        .held_protocol
+        .filter(|_| !machine.is_some_and(|it| it.is_upgraded));
+    let has_zones = scenario.deployment().is_some_and(|it| it.has_zones);
     Config {
         info: NodeInfo {
             name: host_name(host),
-            peer_addr: peer_address(host),
+            peer_addr: cluster.peer_address(host),
             client_addr: host_name(host),
-            zone: String::new(),
+            zone: if has_zones {
+                zone_name(host)
+            } else {
+                String::new()
+            },
         },
-        seeds: (1..=if founds {
-            plan.initial_hosts
-        } else {
-            plan.hosts
-        })
-            .map(peer_address)
-            .collect(),
+        seeds: (1..=seeds).map(|host| cluster.peer_address(host)).collect(),
         bootstrap_expect: if founds {
             plan.initial_hosts
         } else {
@@ -175,9 +192,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             replicas: NonZeroU8::new(plan.replicas).unwrap_or(NonZeroU8::MIN),
             version_epoch: scenario.setup.epoch,
             outcome_bytes: trandb_common::limits::OUTCOME_BYTES_MAX,
-            protocol: plan
-                .held_protocol
-                .unwrap_or(trandb_database::protocol::SUPPORTED.newest),
+            protocol: held_protocol.unwrap_or(trandb_database::protocol::SUPPORTED.newest),
         },
         memory_limit: scenario.setup.memory_bytes_max,
         // In half of the runs an isolated node is soon considered dead.
@@ -192,7 +207,7 @@ fn node_config(host: usize, incarnation: u64, context: &RunContext) -> Config {
             ..group::Settings::default()
         },
         random: random_source(rng),
-        wall_clock: wall_clock(incarnation, plan),
+        wall_clock: node_clock(incarnation, plan),
     }
 }
 
@@ -201,14 +216,11 @@ fn shard_count(scenario: &Scenario) -> NonZeroU16 {
 }
 
 /// Returns the wall clock of a process, with the next offset of the plan.
-fn wall_clock(incarnation: u64, plan: &ClusterPlan) -> Arc<dyn Fn() -> LogTime + Send + Sync> {
+fn node_clock(incarnation: u64, plan: &ClusterPlan) -> Arc<dyn Fn() -> LogTime + Send + Sync> {
     let clocks = plan.clock_offsets_ms.iter().cycle();
     let place = usize::try_from(incarnation).expect("a short run");
     let ahead = clocks.copied().nth(place).unwrap_or(0);
-    Arc::new(move || {
-        let passed = turmoil::sim_elapsed().unwrap_or_default();
-        LogTime(CLOCK_START_MS + ahead).after(passed)
-    })
+    Arc::new(move || LogTime(wall_clock::now() + ahead))
 }
 
 /// Creates the transaction ids and clock of a process.
@@ -228,17 +240,127 @@ async fn run_process(
     context: Arc<RunContext>,
     cluster: SharedCluster,
 ) -> turmoil::Result {
+    let scenario = &context.scenario;
+    let seed = scenario.seed.0 ^ (incarnation << 24);
+    let (used, is_single_server) = match cluster.lock().machines.get_mut(&host) {
+        Some(machine) => (
+            Some(machine.boot(incarnation, seed)),
+            machine.is_single_server,
+        ),
+        None => (None, false),
+    };
+    let stop = Arc::new(Notify::new());
+    let (node, database) = match &used {
+        Some(used) if is_single_server => (
+            None,
+            single_server::start(&used.disk, scenario, incarnation).await?,
+        ),
+        _ => {
+            let disk = used.as_ref().map(|used| &used.disk);
+            let node = start_node(host, (incarnation, seed), disk, &context, &cluster).await?;
+            let database = start_database(host, incarnation, &node, &context, &cluster);
+            cluster
+                .lock()
+                .admin
+                .open(host, &node, scenario.partitioning());
+            (Some(node), database)
+        }
+    };
+    let app = App::with_layers(
+        database,
+        http_settings(&scenario.setup),
+        programs::layers(scenario),
+    );
+    let exit_reason = SharedState::default();
+    if let Some(node) = node.clone() {
+        let is_deployed = used.is_some();
+        spawn(stop_at_exit(
+            node.clone(),
+            is_deployed,
+            Arc::clone(&stop),
+            exit_reason.clone(),
+        ));
+        if is_deployed {
+            spawn(run_recoveries(host, node, cluster.clone()));
+        }
+    } else {
+        let app = app.clone();
+        spawn(async move { app.database().run_maintenance().await });
+    }
+    let (requests, queue) = mpsc::unbounded_channel();
+    let process = Process {
+        incarnation: used.map_or(incarnation, |used| used.first_process),
+        node: node.clone(),
+        requests,
+        stop: Arc::clone(&stop),
+    };
+    cluster.lock().processes.insert(host, process);
+    serve(&app, queue, &stop).await;
+    if let Some(node) = node {
+        node.stop(Instant::now() + NODE_STOP_TIMEOUT).await;
+    }
+    let mut cluster = cluster.lock();
+    cluster.remove_process(host);
+    match exit_reason.lock().take() {
+        None => {}
+        Some(
+            ExitReason::Removed
+            | ExitReason::Superseded(_)
+            | ExitReason::Copy
+            | ExitReason::MovedOn,
+        ) => {
+            cluster.removed.push(host);
+        }
+        Some(reason) => return Err(format!("the node of host {host} must exit: {reason:?}").into()),
+    }
+    Ok(())
+}
+
+async fn start_node(
+    host: usize,
+    (incarnation, seed): (u64, u64),
+    disk: Option<&SimulatedDisk>,
+    context: &RunContext,
+    cluster: &SharedCluster,
+) -> turmoil::Result<Node> {
+    let port = cluster.lock().peer_port(host);
+    let listener = SimulatedListener::bind_at(port).await?;
+    let config = node_config(host, incarnation, context, &cluster.lock());
+    let mut stored = None;
+    if let Some(disk) = disk {
+        let is_lazy = context
+            .scenario
+            .deployment()
+            .is_some_and(|it| it.has_lazy_syncs);
+        let fsync = if is_lazy {
+            Fsync::EverySecond
+        } else {
+            Fsync::Always
+        };
+        single_server::convert(disk, &config)?;
+        stored = Some(load_node(disk, fsync, &config, seed)?);
+    }
+    Ok(Node::start_from(
+        stored,
+        config,
+        SimulatedNetwork,
+        listener,
+    )?)
+}
+
+/// Returns the database on a node's shards, and spawns its maintenance.
+fn start_database(
+    host: usize,
+    incarnation: u64,
+    node: &Node,
+    context: &RunContext,
+    cluster: &SharedCluster,
+) -> Database<BoxedShards> {
     let RunContext {
         scenario,
         instrumentation,
         ..
-    } = &*context;
-    let listener = SimulatedListener::bind().await?;
-    let node = Node::start(
-        node_config(host, incarnation, &context),
-        SimulatedNetwork,
-        listener,
-    )?;
+    } = context;
     let replicated = ReplicatedShards::new(node.clone(), scenario.founding_layout());
     let open = replicated.open();
     spawn(async move {
@@ -265,48 +387,35 @@ async fn run_process(
     // The resolver never crashes.
     let resolver = Database::new(
         BoxedShards::new(without_faults(&shards)),
-        transaction_context(incarnation, 1, &context, &node),
+        transaction_context(incarnation, 1, context, node),
     );
     let (shared, operated) = (cluster.clone(), node.clone());
     spawn(async move {
         tokio::join!(biased; resolver.run_maintenance(), follow_remedies(&resolver, &operated, &shared));
     });
-    let database = Database::new(
+    Database::new(
         BoxedShards::new(shards),
-        transaction_context(incarnation, 0, &context, &node),
-    );
-    let app = App::with_layers(
-        database,
-        http_settings(&scenario.setup),
-        programs::layers(scenario),
-    );
-    let (request, queue) = mpsc::unbounded_channel();
-    let stop = Arc::new(Notify::new());
-    cluster
-        .lock()
-        .admin
-        .open(host, &node, scenario.partitioning());
-    let was_removed = Arc::new(AtomicBool::new(false));
-    spawn(stop_when_removed(
-        node.clone(),
-        Arc::clone(&stop),
-        Arc::clone(&was_removed),
-    ));
-    let process = Process {
-        incarnation,
-        node: node.clone(),
-        requests: request,
-        stop: Arc::clone(&stop),
-    };
-    cluster.lock().processes.insert(host, process);
-    serve(&app, queue, &stop).await;
-    node.stop(Instant::now() + NODE_STOP_TIMEOUT).await;
-    let mut cluster = cluster.lock();
-    cluster.remove_process(host);
-    if was_removed.load(Ordering::Relaxed) {
-        cluster.removed.push(host);
+        transaction_context(incarnation, 0, context, node),
+    )
+}
+
+/// Carries out the recoveries that the operator asks this node for.
+async fn run_recoveries(host: usize, node: Node, cluster: SharedCluster) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let request = cluster
+            .lock()
+            .recovery
+            .take_if(|request| request.host == host);
+        if let Some(request) = request {
+            let deadline = Instant::now() + RECOVERY_TIMEOUT;
+            let result = node
+                .recover(&request.dead, &request.may_start_empty, deadline)
+                .await;
+            // The operator may have given up.
+            let _ = request.result.send(result);
+        }
     }
-    Ok(())
 }
 
 /// Applies the remedies that the status suggests to an operator, once the clients have ended. A resharding that stalls
@@ -328,10 +437,16 @@ async fn follow_remedies(database: &Database<BoxedShards>, node: &Node, cluster:
     }
 }
 
-/// Stops the process after its node was removed, like the binary.
-async fn stop_when_removed(node: Node, stop: Arc<Notify>, was_removed: Arc<AtomicBool>) {
-    if node.exit_reason().await == ExitReason::Removed {
-        was_removed.store(true, Ordering::Relaxed);
+/// Stops the process when its node must exit, like the binary. Outside a deployment only a removed node does.
+async fn stop_at_exit(
+    node: Node,
+    is_deployed: bool,
+    stop: Arc<Notify>,
+    exit_reason: SharedState<Option<ExitReason>>,
+) {
+    let reason = node.exit_reason().await;
+    if is_deployed || reason == ExitReason::Removed {
+        *exit_reason.lock() = Some(reason);
         stop.notify_one();
     }
 }

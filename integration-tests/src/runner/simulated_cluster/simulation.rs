@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::try_join;
 use tokio::sync::watch;
 use trandb_cluster::node::Node;
 use trandb_database::memory::MemoryBudget;
@@ -22,15 +23,18 @@ use trandb_simulation::{
 
 use super::{
     failpoints::reach_split_stages,
+    operator::Operator,
     process::{self, ProcessBackend, RunContext, endpoint},
     state::{PausedCoordinator, Resume, SharedCluster},
 };
 use crate::{
+    programs::{self, Ledger, Stage},
     runner::{
         FinalState, Run, RunEnd, budgets,
         instrumentation::Instrumentation,
         run::{audit, run_clients},
         simulated::catch_panics,
+        wall_clock,
     },
     scenario::{ClusterPlan, Failpoint, FaultAction, Scenario},
     trace::Trace,
@@ -87,7 +91,8 @@ pub fn run_on_simulated_cluster(scenario: &Scenario) -> Run {
     }
     let cluster = SharedCluster::default();
     let mut simulation = Simulation::new(&context, &cluster, clock);
-    let result = catch_panics(|| simulation.run());
+    let run = || wall_clock::simulate(None, || catch_panics(|| simulation.run()));
+    let result = scenario.limits.apply_to(&instrumentation.tally, run);
     if result.is_err() {
         // Dropping the broken runtime would abort the test process.
         mem::forget(simulation);
@@ -102,12 +107,13 @@ pub fn run_on_simulated_cluster(scenario: &Scenario) -> Run {
     Run::new(scenario, &instrumentation, end)
 }
 
-struct Simulation<'a> {
-    hosts: Hosts<'a>,
-    context: Arc<RunContext>,
-    cluster: SharedCluster,
+pub(super) struct Simulation<'a> {
+    pub(super) hosts: Hosts<'a>,
+    pub(super) context: Arc<RunContext>,
+    pub(super) cluster: SharedCluster,
+    pub(super) operator: Operator,
     clock: Arc<AtomicU64>,
-    invariants: Invariants,
+    pub(super) invariants: Invariants,
     phase: watch::Sender<Phase>,
     clients: SharedState<Clients>,
     /// Start of the clients.
@@ -130,7 +136,13 @@ impl Driver for Simulation<'_> {
     }
 
     fn advance(&mut self) -> Result<(), String> {
-        (0..POLL_TICKS).try_for_each(|_| self.tick())
+        (0..POLL_TICKS).try_for_each(|_| {
+            if self.operator.is_at_work {
+                self.arm_failpoints();
+                self.inject_due_faults();
+            }
+            self.tick()
+        })
     }
 }
 
@@ -148,10 +160,12 @@ impl Simulation<'_> {
         }
         let (phase, phases) = watch::channel(Phase::Bootstrap);
         let clients = SharedState::default();
+        let operator = Operator::new(plan, &mut cluster.lock());
         let calling = run_clients_and_audit(
             Arc::clone(context),
             cluster.clone(),
             phases,
+            (operator.stage.subscribe(), operator.ledger.clone()),
             clients.clone(),
         );
         hosts
@@ -163,6 +177,7 @@ impl Simulation<'_> {
             failpoints: plan.failpoints.clone(),
             context: Arc::clone(context),
             cluster: cluster.clone(),
+            operator,
             clock,
             invariants: Invariants::default(),
             phase,
@@ -176,9 +191,23 @@ impl Simulation<'_> {
     }
 
     fn run(&mut self) -> Result<FinalState, String> {
+        let context = Arc::clone(&self.context);
+        let deployment = context.plan.deployment.as_ref();
         // A node that has not joined holds no shard, and would not be awaited.
-        self.wait_for_convergence("the cluster did not bootstrap")?;
+        if !deployment.is_some_and(|deployment| deployment.begins_alone) {
+            self.wait_for_convergence("the cluster did not bootstrap")?;
+        }
         self.started_at = self.now();
+        if let Some(deployment) = deployment {
+            self.enter_phase(Phase::Faults);
+            self.operate(deployment)?;
+        } else {
+            self.inject_faults()?;
+        }
+        self.finish()
+    }
+
+    fn inject_faults(&mut self) -> Result<(), String> {
         let join_at = self.started_at + Duration::from_millis(self.context.plan.join_ms);
         self.join_at = Some(join_at);
         for host in self.context.plan.initial_hosts + 1..=self.context.plan.hosts {
@@ -191,9 +220,18 @@ impl Simulation<'_> {
             self.inject_due_faults();
             self.tick()?;
         }
+        self.end_faults();
+        Ok(())
+    }
+
+    pub(super) fn end_faults(&mut self) {
         self.log(format_args!("peace"));
         self.hosts.heal_all();
         self.cluster.lock().armed_failpoints.clear();
+    }
+
+    /// Lets the clients end and the nodes converge, and reads the final state.
+    fn finish(&mut self) -> Result<FinalState, String> {
         self.wait_for_clients()?;
         self.wait_for_resharding()?;
         self.wait_for_convergence("the nodes did not converge after the faults had ended")?;
@@ -212,7 +250,9 @@ impl Simulation<'_> {
     fn expected_members(&self) -> usize {
         let have_come = self.join_at.is_some_and(|at| at <= self.now());
         let plan = &self.context.plan;
-        if have_come {
+        if plan.deployment.is_some() && *self.phase.borrow() > Phase::Bootstrap {
+            self.cluster.lock().processes.len()
+        } else if have_come {
             plan.hosts
         } else {
             plan.initial_hosts
@@ -224,7 +264,7 @@ impl Simulation<'_> {
         self.phase.send_replace(phase);
     }
 
-    fn log(&self, what: fmt::Arguments<'_>) {
+    pub(super) fn log(&self, what: fmt::Arguments<'_>) {
         self.context.instrumentation.trace.log("run", what);
     }
 
@@ -264,6 +304,7 @@ impl Simulation<'_> {
     /// Waits until all nodes are ready and equal, and every transaction is resolved.
     fn wait_for_convergence(&mut self, message: &str) -> Result<(), String> {
         self.run_until(self.now() + CONVERGENCE_TIMEOUT, message, |run| {
+            let members = run.expected_members();
             let cluster = run.cluster.lock();
             let left = cluster.nodes().find_map(|(host, node)| {
                 let mut shards = node.map()?.layout().shards();
@@ -272,7 +313,7 @@ impl Simulation<'_> {
                     Some(format!("host {host}, shard {}: {left}", shard.0))
                 })
             });
-            left.or_else(|| find_divergence(cluster.nodes(), run.expected_members()))
+            left.or_else(|| find_divergence(cluster.nodes(), members))
                 .or_else(|| {
                     cluster
                         .nodes()
@@ -305,7 +346,7 @@ impl Simulation<'_> {
             }
             let processes = cluster.processes.iter();
             let nodes =
-                processes.map(|(host, process)| (*host, process.incarnation, &process.node));
+                processes.filter_map(|(host, it)| Some((*host, it.incarnation, it.node.as_ref()?)));
             self.invariants
                 .check_tick(nodes, &cluster.admin, |_, _| Ok(()))?
         };
@@ -328,6 +369,11 @@ impl Simulation<'_> {
         let stopped = self.stopping.extract_if(.., |(host, _)| ended(*host));
         let mut stopped: Vec<_> = stopped.collect();
         let removed = mem::take(&mut self.cluster.lock().removed);
+        for host in &removed {
+            if let Some(machine) = self.cluster.lock().machines.get_mut(host) {
+                machine.has_exited = true;
+            }
+        }
         stopped.extend(
             removed
                 .into_iter()
@@ -352,7 +398,9 @@ impl Simulation<'_> {
     fn inject_due_faults(&mut self) {
         let now = self.elapsed_ms();
         while let Some((_, fault)) = self.faults.pop_front_if(|(at, _)| *at <= now) {
-            self.inject_fault(fault);
+            if !self.operator.needs_calm || fault == Fault::Heal {
+                self.inject_fault(fault);
+            }
         }
     }
 
@@ -402,12 +450,15 @@ impl Simulation<'_> {
 
     /// Whether a process may end. Only one may be missing, since the cluster needs a majority.
     fn can_spare_process(&self) -> bool {
-        let cluster = self.cluster.lock();
+        let members = self.expected_members();
         self.stopping.is_empty()
-            && find_membership_divergence(cluster.nodes(), self.expected_members()).is_none()
+            && find_membership_divergence(self.cluster.lock().nodes(), members).is_none()
     }
 
     fn crash(&mut self, host: usize, back_ms: u64) {
+        if self.context.plan.deployment.is_some() {
+            return self.crash_machine(host, back_ms);
+        }
         if !self.can_spare_process() {
             return;
         }
@@ -479,6 +530,7 @@ impl Simulation<'_> {
         let delay = Duration::from_millis(delay_ms);
         let mut repeat_after = None;
         match action {
+            _ if self.operator.needs_calm => {}
             FaultAction::CrashCoordinator => self.crash(host, delay_ms),
             FaultAction::IsolateCoordinator => self.apply_to_links(Fault::Isolate { host }),
             FaultAction::HoldCoordinatorMessages => {
@@ -544,6 +596,7 @@ async fn run_clients_and_audit(
     context: Arc<RunContext>,
     cluster: SharedCluster,
     mut phases: watch::Receiver<Phase>,
+    (stage, ledger): (watch::Receiver<Stage>, Ledger),
     clients: SharedState<Clients>,
 ) -> turmoil::Result {
     let RunContext {
@@ -555,6 +608,25 @@ async fn run_clients_and_audit(
     let endpoints: Vec<String> = (1..=plan.hosts).map(endpoint).collect();
     phases.wait_for(|phase| *phase >= Phase::Faults).await?;
     let backend = ProcessBackend(cluster.clone());
+    if plan.deployment.is_some() {
+        let (backend, tally) = (Arc::new(backend), &instrumentation.tally);
+        let counting = ledger.run(&*backend, &endpoints, &stage, scenario.seed.rng("ledger"));
+        let calling = programs::run_in_deployment(
+            Arc::clone(&backend),
+            &endpoints,
+            scenario,
+            stage.clone(),
+            tally,
+        );
+        if let Err(anomaly) = try_join(counting, Box::pin(calling)).await {
+            cluster.lock().violation.get_or_insert(anomaly);
+        }
+        *clients.lock() = Clients {
+            are_done: true,
+            final_state: Some(FinalState::default()),
+        };
+        return Ok(());
+    }
     run_clients(instrumentation, scenario, &endpoints, backend, |_| ()).await;
     clients.lock().are_done = true;
     phases

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use http::{Request, Response};
 use tokio::sync::{Notify, mpsc, oneshot};
 use trandb_client::{Endpoint, TransportError};
-use trandb_cluster::node::Node;
+use trandb_cluster::node::{AdminError, Node, RecoveredGroup};
 use trandb_engine::{Command, Reply, ShardId};
-use trandb_simulation::{AdminQueues, AtomicCommitment, SharedState};
+use trandb_simulation::{AdminQueues, AtomicCommitment, PEER_PORT, SharedState, host_name};
 
+use super::machine::Machine;
 use crate::{
     faults::network::Upload,
     scenario::{CommitStage, Failpoint, TransactionKind},
@@ -41,10 +42,20 @@ pub(super) struct PausedCoordinator {
 /// Resumes the coordinator. A duration makes it repeat its command after that time.
 pub(super) type Resume = oneshot::Sender<Option<Duration>>;
 
+/// An operator's `trandb cluster recover`.
+pub(super) struct RecoveryRequest {
+    pub(super) host: usize,
+    pub(super) dead: Vec<String>,
+    pub(super) may_start_empty: Vec<ShardId>,
+    pub(super) result: oneshot::Sender<Result<Vec<RecoveredGroup>, AdminError>>,
+}
+
 /// A running process.
 pub(super) struct Process {
+    /// Its number, or that of the first process on its disk.
     pub(super) incarnation: u64,
-    pub(super) node: Node,
+    /// `None` in a single server.
+    pub(super) node: Option<Node>,
     pub(super) requests: mpsc::UnboundedSender<QueuedRequest>,
     pub(super) stop: Arc<Notify>,
 }
@@ -54,7 +65,11 @@ pub(super) struct Process {
 pub(super) struct ClusterState {
     /// Running processes by host.
     pub(super) processes: BTreeMap<usize, Process>,
+    /// The hosts of a deployment.
+    pub(super) machines: BTreeMap<usize, Machine>,
     pub(super) admin: AdminQueues,
+    /// A recovery that a process has yet to begin.
+    pub(super) recovery: Option<RecoveryRequest>,
     pub(super) incarnations: u64,
     /// Failpoints that are active.
     pub(super) armed_failpoints: Vec<Failpoint>,
@@ -63,7 +78,9 @@ pub(super) struct ClusterState {
     pub(super) removed: Vec<usize>,
     /// Whether the clients have ended, so that all open snapshots are abandoned.
     pub(super) has_no_clients: bool,
-    atomic_commitment: AtomicCommitment,
+    pub(super) atomic_commitment: AtomicCommitment,
+    /// Whether a recent loss may have applied transactions in part.
+    pub(super) may_break_commitments: bool,
     /// First violation found in the replies of the shards.
     pub(super) violation: Option<String>,
 }
@@ -72,19 +89,46 @@ impl ClusterState {
     /// Returns the running nodes by host.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (usize, &Node)> + Clone {
         let processes = self.processes.iter();
-        processes.map(|(host, process)| (*host, &process.node))
+        processes.filter_map(|(host, process)| Some((*host, process.node.as_ref()?)))
+    }
+
+    /// Returns the running node of a host.
+    pub(super) fn node(&self, host: usize) -> Option<&Node> {
+        self.processes.get(&host)?.node.as_ref()
+    }
+
+    /// Returns a host of a deployment.
+    pub(super) fn machine(&mut self, host: usize) -> &mut Machine {
+        self.machines.entry(host).or_default()
+    }
+
+    /// Returns the present address of a host for its peers.
+    pub(super) fn peer_address(&self, host: usize) -> String {
+        format!("{}:{}", host_name(host), self.peer_port(host))
+    }
+
+    pub(super) fn peer_port(&self, host: usize) -> u16 {
+        PEER_PORT + self.machines.get(&host).map_or(0, |machine| machine.moves)
     }
 
     /// Checks a shard's reply for violations of atomic commitment.
     pub(super) fn check_reply(&mut self, shard: ShardId, command: &Command, reply: &Reply) {
-        if let Err(violation) = self.atomic_commitment.check(shard, command, reply) {
+        if !self.may_break_commitments
+            && let Err(violation) = self.atomic_commitment.check(shard, command, reply)
+        {
             self.violation.get_or_insert(violation);
         }
     }
 
     /// Forgets the process of a host, and closes its queues.
     pub(super) fn remove_process(&mut self, host: usize) {
-        self.processes.remove(&host);
+        let map = self
+            .processes
+            .remove(&host)
+            .and_then(|process| process.node?.map());
+        if let Some((machine, map)) = self.machines.get_mut(&host).zip(map) {
+            machine.epoch = map.cluster_epoch();
+        }
         self.admin.close(host);
     }
 

@@ -1,0 +1,89 @@
+//! What the judge may accept in the run of a scenario.
+
+use std::time::Duration;
+
+use trandb_database::protocol::OBSTACLES;
+use trandb_engine::Limit;
+use trandb_model::{
+    generator::{Feature, Program},
+    judge::Environment,
+    spec::{SizeLimits, Tolerance},
+};
+
+use super::Clock;
+use crate::scenario::{Operation, Scenario, Setup};
+
+/// The manual allows about a second for a leader without a majority. Slow links add to that.
+const AGE_ERROR: Duration = Duration::from_millis(2_500);
+
+pub(super) fn of(
+    scenario: &Scenario,
+    program: &Program,
+    is_cluster: bool,
+    clock: Clock,
+) -> Environment {
+    let (plan, limits) = (scenario.cluster_plan.as_ref(), &scenario.limits);
+    let has_operation = |is_of_kind| scenario.deployment().is_some_and(|it| it.has(is_of_kind));
+    let is_calm = clock == Clock::Simulated
+        && !is_cluster
+        && scenario.shard_faults.is_empty()
+        && scenario.lock_contention.is_empty()
+        && scenario.restarts.is_none();
+    let has_small_budgets =
+        scenario.setup != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
+    let has_large_results = program.has(Feature::LargeValues) || program.has(Feature::ManyKeys);
+    Environment {
+        tolerance: tolerance(scenario, is_cluster, clock),
+        is_cluster,
+        has_partitions: !program.partitions.is_empty(),
+        has_faults: !is_calm,
+        has_restarts: scenario.restarts.is_some() || is_cluster,
+        has_short_pages: limits
+            .get(Limit::PageBytes)
+            .or(limits.get(Limit::PageSlackKeys))
+            .is_some(),
+        has_small_budgets,
+        // A real cluster may be in an upgrade.
+        has_old_protocol: plan.map_or(is_cluster, |plan| {
+            plan.held_protocol.is_some_and(|held| held < OBSTACLES)
+        }),
+        has_large_results,
+        retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
+        has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..))),
+        may_drop_changes: has_small_budgets
+            || has_large_results
+            || has_operation(|it| matches!(it, Operation::LeapClock(..)))
+            || scenario.deployment().is_some_and(|it| it.begins_alone),
+        has_earlier_run: false,
+        age_error: plan
+            .filter(|plan| !plan.holds_messages())
+            .map(|_| AGE_ERROR),
+        limits: SizeLimits {
+            appended_value_bytes: limits.get(Limit::AppendedValueBytes),
+            session_keys: limits.get(Limit::SessionKeys),
+            has_one_shard: !is_cluster && scenario.setup.shards == 1,
+        },
+    }
+}
+
+fn tolerance(scenario: &Scenario, is_cluster: bool, clock: Clock) -> Tolerance {
+    let has_drift = scenario
+        .cluster_plan
+        .as_ref()
+        .is_some_and(|plan| plan.has_drift());
+    let (early_ms, late_ms) = match (clock, is_cluster) {
+        (Clock::Simulated, false) => (3, 3),
+        // A clock may be a quarter too fast, and the longest time to live that ends in a run is a minute.
+        (Clock::Simulated, true) if has_drift => (15_000, 120_000),
+        // The time of a cluster stands still while all its nodes are down.
+        (Clock::Simulated, true) if scenario.deployment().is_some() => (500, 120_000),
+        // Faults last for at most six seconds, in which no time may count. The last change of a leader costs two more.
+        (Clock::Simulated, true) => (500, 8_000),
+        // A busy machine may be late by any time.
+        (Clock::Real, _) => (500, 600_000),
+    };
+    Tolerance {
+        early: Duration::from_millis(early_ms),
+        late: Duration::from_millis(late_ms),
+    }
+}

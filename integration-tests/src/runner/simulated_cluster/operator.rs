@@ -1,0 +1,416 @@
+//! The operator of a deployment. It leaves out each operation that the manual warns of.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use trandb_cluster::{cluster_map::ClusterMap, ids::Epoch, node::Node};
+use trandb_simulation::{
+    AdminAction, AtomicCommitment, Driver as _, find_membership_divergence, host_name,
+};
+use trandb_storage::disk::SimulatedDisk;
+
+use super::{machine::Machine, simulation::Simulation, state::ClusterState};
+use crate::{
+    programs::{Ledger, Stage},
+    runner::wall_clock,
+    scenario::{ClusterPlan, Deployment, Operation},
+};
+
+/// The time in which a cluster without faults must become whole.
+pub(super) const WHOLE_WITHIN: Duration = Duration::from_mins(1);
+
+/// The time after a loss in which the transactions that it has hit are resolved.
+const RESOLVED_WITHIN: Duration = Duration::from_secs(20);
+
+/// The time in which a single server stores a step of its clock.
+const STEP_STORED_MS: u64 = 2_000;
+
+/// The time in which lazy disks sync a write.
+const SYNCED_MS: u64 = 2_500;
+
+/// The state of the operator.
+pub(super) struct Operator {
+    pub(super) stage: watch::Sender<Stage>,
+    pub(super) ledger: Ledger,
+    /// Whether the operations have begun and not ended.
+    pub(super) is_at_work: bool,
+    /// Whether the present operation must meet no new fault.
+    pub(super) needs_calm: bool,
+    /// The latest epoch of the cluster.
+    pub(super) epoch: Epoch,
+    /// The end of the last loss.
+    lost_at: Duration,
+}
+
+impl Operator {
+    /// Also sets up the machines, if the plan has a deployment.
+    pub(super) fn new(plan: &ClusterPlan, cluster: &mut ClusterState) -> Self {
+        if let Some(deployment) = &plan.deployment {
+            for host in 1..=plan.hosts {
+                cluster.machine(host).is_founder = host <= plan.initial_hosts;
+                cluster.machine(host).epoch = Epoch::FIRST;
+            }
+            cluster.machine(1).is_single_server = deployment.begins_alone;
+        }
+        Self {
+            stage: watch::Sender::new(Stage::Stable),
+            ledger: Ledger::default(),
+            is_at_work: false,
+            needs_calm: false,
+            epoch: Epoch::FIRST,
+            lost_at: Duration::ZERO,
+        }
+    }
+}
+
+impl Simulation<'_> {
+    /// Carries out all operations, and then brings all nodes back.
+    pub(super) fn operate(&mut self, deployment: &Deployment) -> Result<(), String> {
+        self.operator.is_at_work = true;
+        for (pause_ms, operation) in &deployment.operations {
+            self.operator.needs_calm = false;
+            self.pause(*pause_ms)?;
+            self.calm_down()?;
+            self.log(format_args!("{operation:?}"));
+            if self.carry_out(*operation)? {
+                let name = format!("{operation:?}");
+                let name = name.split('(').next().unwrap_or_default();
+                self.context
+                    .instrumentation
+                    .tally
+                    .count(&format!("operation {name}"));
+            }
+        }
+        self.operator.needs_calm = false;
+        self.pause(2_000)?;
+        self.calm_down()?;
+        self.operator.is_at_work = false;
+        self.end_faults();
+        self.convert()?;
+        self.make_whole()?;
+        self.operator.stage.send_replace(Stage::Finished);
+        Ok(())
+    }
+
+    /// Keeps new faults away, waits for the processes that have crashed, and copies the disks.
+    fn calm_down(&mut self) -> Result<(), String> {
+        self.operator.needs_calm = true;
+        self.await_starts()?;
+        let mut cluster = self.cluster.lock();
+        cluster.machines.values_mut().for_each(Machine::copy_disk);
+        if cluster.may_break_commitments && self.operator.lost_at + RESOLVED_WITHIN < self.now() {
+            (cluster.may_break_commitments, cluster.atomic_commitment) =
+                (false, AtomicCommitment::default());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the operation was possible.
+    fn carry_out(&mut self, operation: Operation) -> Result<bool, String> {
+        match operation {
+            Operation::CutPower => self.cut_power(),
+            Operation::StepClock(seconds) => {
+                wall_clock::step(seconds);
+                self.pause(STEP_STORED_MS).map(|()| true)
+            }
+            Operation::StallDisk(host, ms) => {
+                self.impair_disk(host, ms, SimulatedDisk::set_stalled)
+            }
+            Operation::FillDisk(host, ms) => self.impair_disk(host, ms, |disk, is_full| {
+                disk.set_free_bytes(if is_full { 0 } else { 1 << 30 });
+            }),
+            _ => {
+                self.convert()?;
+                self.change_cluster(operation)
+            }
+        }
+    }
+
+    fn change_cluster(&mut self, operation: Operation) -> Result<bool, String> {
+        let running = self.running_hosts();
+        let of =
+            |host: usize, all: bool| running.iter().copied().filter(move |it| all || *it == host);
+        let keeps_majority = |host| {
+            running.contains(&host)
+                && 2 * (running.len() - 1) > self.members().len()
+                && self.may_restart()
+        };
+        Ok(match operation {
+            Operation::Kill(host) if keeps_majority(host) => {
+                self.kill(host);
+                true
+            }
+            Operation::Stop(host) if keeps_majority(host) => self.shut_down(host).map(|()| true)?,
+            Operation::Start(host) if !running.contains(&host) => {
+                if self.cluster.lock().machine(host).has_exited {
+                    self.cluster.lock().machine(host).empty_disk();
+                }
+                self.start_machines(&[host]).map(|()| true)?
+            }
+            Operation::Return(host, copy) => self.return_from_copy(host, copy)?,
+            Operation::Rebuild(host) if running.contains(&host) && self.has_three_voters() => {
+                self.kill(host);
+                self.cluster.lock().machine(host).empty_disk();
+                self.start_machines(&[host]).map(|()| true)?
+            }
+            Operation::Remove(host) => {
+                self.members().len() > 2 && self.request(AdminAction::Remove { host })
+            }
+            Operation::Recover(one, other) => self.recover(one, other)?,
+            Operation::Reshard(doublings) => self.request(AdminAction::Reshard(doublings)),
+            Operation::SetReplicas(replicas) => self.request(AdminAction::SetReplicas(replicas)),
+            Operation::SetLeaderZone(host) => self.request(AdminAction::SetLeaderZone(Some(host))),
+            Operation::LeapClock(host, hours) => {
+                let leap = AdminAction::AdvanceClock(Duration::from_hours(hours));
+                self.cluster.lock().admin.send(host, leap);
+                running.contains(&host)
+            }
+            Operation::Upgrade(host, all) => {
+                for host in of(host, all) {
+                    if !self.may_restart() {
+                        return Ok(false);
+                    }
+                    self.shut_down(host)?;
+                    self.cluster.lock().machine(host).is_upgraded = true;
+                    self.hosts.start(host);
+                    self.pause(1_000)?;
+                }
+                true
+            }
+            Operation::Move(host, all) if self.may_restart() => {
+                for host in of(host, all && !self.is_lazy()) {
+                    self.kill(host);
+                    self.cluster.lock().machine(host).moves += 1;
+                    self.hosts.start_after(host, 100 * host as u64);
+                }
+                true
+            }
+            _ => false,
+        })
+    }
+
+    /// Sends a request to a running member. It may fail.
+    fn request(&self, action: AdminAction) -> bool {
+        let cluster = self.cluster.lock();
+        let member = cluster
+            .nodes()
+            .find(|(_, node)| node.map().is_some() && !node.is_evicted());
+        member
+            .map(|(host, _)| cluster.admin.send(host, action))
+            .is_some()
+    }
+
+    /// Makes the single server the first node of a cluster, unless that has happened.
+    fn convert(&mut self) -> Result<(), String> {
+        if std::mem::take(&mut self.cluster.lock().machine(1).is_single_server) {
+            self.context
+                .instrumentation
+                .tally
+                .count("operation Convert");
+            self.kill(1);
+            self.hosts.start(1);
+            self.await_whole("the converted server is not ready")?;
+            self.start_machines(&[2, 3])?;
+        }
+        Ok(())
+    }
+
+    /// With lazy syncs a power cut may lose the writes of its last seconds.
+    fn cut_power(&mut self) -> Result<bool, String> {
+        let mut synced = None;
+        if self.is_lazy() {
+            // The shards recover by themselves, but only when all nodes answer.
+            self.make_whole()?;
+            synced = Some(self.operator.ledger.acknowledged());
+            self.pause(SYNCED_MS)?;
+            self.begin_loss();
+        }
+        for host in self.running_hosts() {
+            self.kill(host);
+            let turn = (host as u64 + self.now().as_secs()) % 5;
+            self.hosts.start_after(host, 50 + 170 * turn);
+        }
+        if let Some(synced) = synced {
+            self.advance()?;
+            self.operator.ledger.forgive(|key| synced[key]);
+            self.await_starts()?;
+            self.await_whole("the cluster has not recovered from a power cut")?;
+            self.end_loss();
+        }
+        Ok(true)
+    }
+
+    fn impair_disk(
+        &mut self,
+        host: usize,
+        ms: u64,
+        set: fn(&SimulatedDisk, bool),
+    ) -> Result<bool, String> {
+        let used = self.cluster.lock().machine(host).disk.clone();
+        let Some(used) = used.filter(|_| self.running_hosts().contains(&host)) else {
+            return Ok(false);
+        };
+        set(&used.disk, true);
+        self.pause(ms)?;
+        set(&used.disk, false);
+        Ok(true)
+    }
+
+    pub(super) fn is_lazy(&self) -> bool {
+        self.context
+            .scenario
+            .deployment()
+            .is_some_and(|it| it.has_lazy_syncs)
+    }
+
+    /// Whether a node may restart without a loss. With lazy syncs, the other voters must make up for its disk.
+    fn may_restart(&self) -> bool {
+        !self.is_lazy() || self.has_three_voters()
+    }
+
+    /// Crashes a running node by a fault.
+    pub(super) fn crash_machine(&mut self, host: usize, back_ms: u64) {
+        let is_running = self.cluster.lock().node(host).is_some();
+        if is_running && !self.operator.needs_calm && self.may_restart() {
+            self.context.instrumentation.tally.count("node crashed");
+            self.kill(host);
+            self.hosts.start_after(host, back_ms);
+        }
+    }
+
+    /// Ends a process at once. Its disk loses its power too.
+    pub(super) fn kill(&mut self, host: usize) {
+        self.log(format_args!("crash of host {host}"));
+        self.expect_replay(host);
+        let mut cluster = self.cluster.lock();
+        cluster.remove_process(host);
+        cluster.machine(host).has_lost_power = true;
+        drop(cluster);
+        self.hosts.crash(host);
+    }
+
+    fn shut_down(&mut self, host: usize) -> Result<(), String> {
+        if let Some(process) = self.cluster.lock().processes.get(&host) {
+            process.stop.notify_one();
+        }
+        let status = self.cluster.lock().node(host).and_then(Node::status);
+        self.run_until(self.now() + WHOLE_WITHIN, "a node does not stop", |run| {
+            run.running_hosts().contains(&host).then(|| host_name(host))
+        })?;
+        if let Some(status) = status {
+            self.invariants.expect_replay(status.me.node);
+        }
+        Ok(())
+    }
+
+    fn expect_replay(&mut self, host: usize) {
+        if let Some(status) = self.cluster.lock().node(host).and_then(Node::status) {
+            self.invariants.expect_replay(status.me.node);
+        }
+    }
+
+    /// Starts all nodes that are down, and rebuilds each member whose node has exited.
+    fn make_whole(&mut self) -> Result<(), String> {
+        self.hosts.heal_all();
+        let mut down: Vec<_> = (1..=self.context.plan.hosts).collect();
+        down.retain(|host| {
+            let mut cluster = self.cluster.lock();
+            let machine = cluster.machine(*host);
+            machine.disk.is_some() && !machine.has_exited && !cluster.processes.contains_key(host)
+        });
+        self.start_machines(&down)?;
+        self.run_until(
+            self.now() + WHOLE_WITHIN,
+            "the cluster does not become whole",
+            |run| {
+                for host in run.members() {
+                    if run.cluster.lock().machine(host).has_exited {
+                        run.log(format_args!(
+                            "the member of host {host} has exited, and is rebuilt"
+                        ));
+                        run.cluster.lock().machine(host).empty_disk();
+                        run.hosts.start(host);
+                    }
+                }
+                run.find_gap()
+            },
+        )
+    }
+
+    fn await_whole(&mut self, failure: &str) -> Result<(), String> {
+        self.hosts.heal_all();
+        self.advance()?;
+        self.run_until(self.now() + WHOLE_WITHIN, failure, |run| run.find_gap())
+    }
+
+    /// Describes why the running nodes are not a whole cluster.
+    fn find_gap(&self) -> Option<String> {
+        let cluster = self.cluster.lock();
+        let count = cluster.processes.len().max(1);
+        let departs =
+            |(_, node): &(usize, &Node)| node.map().is_some_and(|map| !map.departing().is_empty());
+        let departing = cluster
+            .nodes()
+            .find(departs)
+            .map(|(host, _)| format!("host {host} knows a departing node"));
+        find_membership_divergence(cluster.nodes(), count).or(departing)
+    }
+
+    /// Whether the cluster is whole, and each group keeps its majority without any one node.
+    fn has_three_voters(&self) -> bool {
+        let is_safe = |map: ClusterMap| {
+            map.members().len() >= 3 && map.replicas().get() >= 3 && map.next_child().is_none()
+        };
+        self.find_gap().is_none() && self.newest_map().is_some_and(is_safe)
+    }
+
+    pub(super) fn begin_loss(&mut self) {
+        self.operator.stage.send_replace(Stage::Lossy);
+        self.cluster.lock().may_break_commitments = true;
+    }
+
+    pub(super) fn end_loss(&mut self) {
+        let epoch = self.newest_map().map(|map| map.cluster_epoch());
+        self.operator.epoch = self.operator.epoch.max(epoch.unwrap_or(Epoch::FIRST));
+        self.operator.lost_at = self.now();
+        self.operator.stage.send_replace(Stage::Stable);
+    }
+
+    pub(super) fn running_hosts(&self) -> Vec<usize> {
+        self.cluster.lock().processes.keys().copied().collect()
+    }
+
+    pub(super) fn newest_map(&self) -> Option<ClusterMap> {
+        let cluster = self.cluster.lock();
+        cluster
+            .nodes()
+            .filter_map(|(_, node)| node.map())
+            .max_by_key(ClusterMap::revision)
+    }
+
+    /// The hosts whose names are in the newest map.
+    fn members(&self) -> Vec<usize> {
+        let map = self.newest_map();
+        let is_member = |host: &usize| {
+            map.as_ref()
+                .is_some_and(|map| map.members().contains_key(&host_name(*host)))
+        };
+        (1..=self.context.plan.hosts).filter(is_member).collect()
+    }
+
+    /// Waits until each process that is about to start runs.
+    pub(super) fn await_starts(&mut self) -> Result<(), String> {
+        while (1..=self.context.plan.hosts).any(|host| self.hosts.has_pending_start(host)) {
+            self.advance()?;
+        }
+        self.advance()
+    }
+
+    pub(super) fn pause(&mut self, ms: u64) -> Result<(), String> {
+        let end = self.now() + Duration::from_millis(ms);
+        while self.now() < end {
+            self.advance()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,95 @@
+//! The small limits of a scenario.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+use trandb_engine::{Limit, Limits};
+
+use crate::counts::Tally;
+
+/// The limits that a scenario lowers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SmallLimits(pub BTreeMap<Limit, usize>);
+
+/// The values at which the few keys of a program reach a limit.
+fn small_values(limit: Limit) -> RangeInclusive<usize> {
+    match limit {
+        // Each integer fits.
+        Limit::AppendedValueBytes => 20..=24,
+        // So does each row.
+        Limit::PageBytes => 150..=500,
+        Limit::OutlinedValueBytes => 0..=5,
+        // So do all failed checks of a transaction.
+        Limit::RetainedResultBytes => 900..=1_000,
+        Limit::DeliveryBytes | Limit::CatchUpBytes => 1..=400,
+        Limit::ChangePageBytes | Limit::TopicBytes | Limit::SplitPageBytes => 300..=2_000,
+        Limit::DiskChunkBytes | Limit::BatchBytes => 100..=1_000,
+        Limit::AppendBytes | Limit::LockQueueBytes => 2_000..=6_000,
+        Limit::SplitStepEntries | Limit::Proposals => 2..=8,
+        Limit::SessionKeys
+        | Limit::PageSlackKeys
+        | Limit::CountPartEntries
+        | Limit::RetimedKeys
+        | Limit::DueKeys
+        | Limit::FirstSweepKeys
+        | Limit::ExpiredRecords
+        | Limit::GateWaiters
+        | Limit::ResolveBatch
+        | Limit::PendingForgets
+        | Limit::SessionEndings
+        | Limit::OrphanBatch
+        | Limit::RenewalsPage
+        | Limit::RecentRecords
+        | Limit::PublishedRecords
+        | Limit::FilterTopics
+        | Limit::FullEventChanges
+        | Limit::FirstPresentKeys
+        | Limit::ApplyBatch => 1..=3,
+    }
+}
+
+impl SmallLimits {
+    /// The limits that only a cluster reaches.
+    pub const OF_CLUSTERS: &[Limit] = &[
+        Limit::CountPartEntries,
+        Limit::GateWaiters,
+        Limit::SplitStepEntries,
+        Limit::SplitPageBytes,
+        Limit::AppendBytes,
+        Limit::ApplyBatch,
+        Limit::Proposals,
+        Limit::BatchBytes,
+    ];
+
+    /// Lowers none of the limits, or a share of them. One that is always small would hide the others behind it.
+    pub fn draw(rng: &mut Rng) -> Self {
+        let quarters = rng.u8(..4);
+        let lower = |limit: &Limit| {
+            let value = rng.usize(small_values(*limit));
+            (rng.u8(..4) < quarters).then_some((*limit, value))
+        };
+        Self(Limit::ALL.iter().filter_map(lower).collect())
+    }
+
+    /// The value of a limit, if it is lowered.
+    pub fn get(&self, limit: Limit) -> Option<usize> {
+        self.0.get(&limit).copied()
+    }
+
+    /// The name of a limit in the coverage of a run.
+    pub fn coverage_name(limit: Limit) -> String {
+        format!("limit {limit:?}")
+    }
+
+    /// Runs a simulation under these limits, and covers those that it reaches.
+    pub(crate) fn apply_to<R>(&self, tally: &Tally, run: impl FnOnce() -> R) -> R {
+        let mut limits = Limits::DEFAULT;
+        self.0
+            .iter()
+            .for_each(|(limit, value)| limits.set(*limit, *value));
+        let (result, reached) = limits.apply_to(run);
+        tally.cover(reached.into_iter().map(Self::coverage_name));
+        result
+    }
+}
