@@ -15,6 +15,9 @@
 //! is present if the test draws its runs from a seed. It is the number of seeds within which the
 //! test must find the bug, whatever the first seed.
 //!
+//! A bug that changes no response has the field `Unobservable`, which says what it costs instead. It does not count
+//! in the [share](crate::share) that programs find.
+//!
 //! A patch from another folder needs no header. Its `Found-by` only says which test to try first.
 
 use std::{
@@ -75,6 +78,8 @@ pub(crate) struct Bug {
     pub(crate) found_by: Option<TestId>,
     /// The number of seeds within which the test must find it; `None` for tests without seeds.
     pub(crate) seeds_max: Option<u32>,
+    /// Whether it can change a response.
+    pub(crate) is_observable: bool,
     pub(crate) edit: Edit,
 }
 
@@ -195,6 +200,7 @@ impl Bug {
             origin: Origin::Folder,
             found_by: field("Found-by: ").and_then(|test| TestId::parse(test).ok()),
             seeds_max: field("Seeds: ").and_then(|seeds| seeds.trim().parse().ok()),
+            is_observable: true,
             edit: Edit::Diff(diff.to_owned()),
         }
     }
@@ -208,7 +214,7 @@ impl Bug {
         let (header, diff) = text
             .split_once("\n\n")
             .context("an empty line must separate the header from the patch")?;
-        let (mut description, mut found_by, mut seeds) = (None, None, None);
+        let (mut description, mut found_by, mut seeds, mut cost) = (None, None, None, None);
         for field in unfold_fields(header) {
             let (field, value) = field
                 .split_once(": ")
@@ -219,6 +225,7 @@ impl Bug {
                 "Seeds" => seeds
                     .replace(value.parse().context("`Seeds` must be a number")?)
                     .is_some(),
+                "Unobservable" => cost.replace(()).is_some(),
                 _ => bail!("unknown field {field:?}"),
             };
             ensure!(!repeated, "duplicate field {field:?}");
@@ -234,6 +241,7 @@ impl Bug {
             origin: Origin::Repository,
             found_by: Some(found_by.context("the field `Found-by` is missing")?),
             seeds_max: seeds,
+            is_observable: cost.is_none(),
             edit: Edit::Diff(diff.to_owned()),
         })
     }
@@ -313,6 +321,7 @@ impl Bug {
             origin: Origin::Repository,
             found_by: TestId::parse("package binary test").ok(),
             seeds_max,
+            is_observable: true,
             edit: Edit::Diff(String::new()),
         }
     }

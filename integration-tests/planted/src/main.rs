@@ -20,6 +20,7 @@ mod parallel;
 mod plan;
 mod report;
 mod search;
+mod share;
 mod survey;
 mod test_run;
 mod weave;
@@ -91,6 +92,12 @@ struct Arguments {
     /// Only check that the bugs compile
     #[arg(long)]
     check: bool,
+    /// Print the share of the server's bugs that random programs find alone, with the gate's seeds
+    #[arg(long)]
+    programs: bool,
+    /// Let each test of programs run this many further seeds
+    #[arg(long, requires = "programs", value_name = "COUNT")]
+    more_seeds: Option<u32>,
     /// List the bugs without planting them
     #[arg(long)]
     list: bool,
@@ -137,6 +144,11 @@ fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let mut builder = Builder::new(&root, &plan, arguments.fresh || arguments.check)?;
     if arguments.check {
         return check::run(&mut builder, &entries);
+    }
+    if arguments.programs {
+        let share = share::measure(&mut builder, &entries, arguments.more_seeds, arguments.jobs)?;
+        println!("\n{share}\n\ntotal: {} s", began.elapsed().as_secs());
+        return Ok(());
     }
     let mut campaign = Campaign::new(arguments.settings(&root), builder, entries);
     let result = campaign.run();

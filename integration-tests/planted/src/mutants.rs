@@ -190,6 +190,7 @@ impl Mutant {
             origin: Origin::Mutant(self.package.clone()),
             found_by: None,
             seeds_max: None,
+            is_observable: true,
             edit: Edit::File(self.file.clone(), text),
         })
     }

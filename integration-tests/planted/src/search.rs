@@ -214,6 +214,7 @@ mod tests {
                 .unwrap()
                 .duration,
             reached: BTreeSet::new(),
+            seeds: Vec::new(),
         };
         let budget = Duration::from_secs(10);
         Search::default()

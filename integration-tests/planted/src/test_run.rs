@@ -91,7 +91,7 @@ impl fmt::Display for TestResult {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Run<'a> {
     pub(crate) test: &'a TestId,
-    /// The name of the woven bug that is on.
+    /// The names of the woven bugs that are on, with commas between them.
     pub(crate) bug: Option<&'a str>,
     pub(crate) seeds: Seeds,
     pub(crate) timeout: Duration,
@@ -104,22 +104,33 @@ pub(crate) struct Observation {
     pub(crate) duration: Duration,
     /// The names of the sites that the test or its child processes have reached.
     pub(crate) reached: BTreeSet<String>,
+    /// The seeds that the test has announced.
+    pub(crate) seeds: Vec<u64>,
 }
 
 impl Run<'_> {
     pub(crate) fn observe(self, binaries: &Binaries) -> Observation {
         let began = Instant::now();
-        let (result, reached) = self
-            .execute(binaries)
-            .unwrap_or_else(|error| (TestResult::Unusable(format!("{error:#}")), BTreeSet::new()));
+        let unusable = |error: anyhow::Error| {
+            (
+                TestResult::Unusable(format!("{error:#}")),
+                BTreeSet::new(),
+                Vec::new(),
+            )
+        };
+        let (result, reached, seeds) = self.execute(binaries).unwrap_or_else(unusable);
         Observation {
             result,
             duration: began.elapsed(),
             reached,
+            seeds,
         }
     }
 
-    fn execute(self, binaries: &Binaries) -> anyhow::Result<(TestResult, BTreeSet<String>)> {
+    fn execute(
+        self,
+        binaries: &Binaries,
+    ) -> anyhow::Result<(TestResult, BTreeSet<String>, Vec<u64>)> {
         let binary = binaries.of(self.test).context("has no test binary")?;
         // Also takes the files that a killed test leaves behind.
         let folder = tempfile::tempdir()?;
@@ -138,7 +149,15 @@ impl Run<'_> {
             .lines()
             .map(str::to_owned)
             .collect();
-        Ok((classify(status, self.timeout, &read_end(&log)?), reached))
+        let output = read_end(&log)?;
+        let seeds = output
+            .lines()
+            .filter_map(|line| line.rsplit_once(": seed ")?.1.parse().ok());
+        Ok((
+            classify(status, self.timeout, &output),
+            reached,
+            seeds.collect(),
+        ))
     }
 
     fn command(self, binary: &TestBinary) -> Command {
@@ -147,7 +166,7 @@ impl Run<'_> {
         command
             .args(["-c", WITHIN_LIMITS, &cpu_seconds.to_string()])
             .arg(&binary.executable)
-            .args(["--exact", &self.test.test])
+            .args(["--show-output", "--exact", &self.test.test])
             .current_dir(&binary.folder)
             .env("CARGO_MANIFEST_DIR", &binary.folder)
             .env("CARGO_PKG_NAME", &self.test.package)

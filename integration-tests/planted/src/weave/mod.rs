@@ -12,7 +12,7 @@
 //! }
 //! ```
 //!
-//! The variable `PLANTED_BUG` names the bug that is on. Each switch also appends its name, once per
+//! The variable `PLANTED_BUG` names the bugs that are on, with commas between them. Each switch also appends its name, once per
 //! process, to the file that `PLANTED_REACHED` names. Imports and helpers that a bug adds are there
 //! for all, and those that it removes stay. Other changes cannot be woven: those of constants, types,
 //! signatures, `const fn` and macros.

@@ -17,7 +17,7 @@ impl Switch {
         Self(AtomicUsize::new(Self::UNKNOWN))
     }
 
-    /// Returns 0 for the original, or the position from 1 on of the bug that is on.
+    /// Returns 0 for the original, or the position from 1 on of the first bug that is on.
     #[inline]
     pub(super) fn position(&self, site: &str, bugs: &[&str]) -> usize {
         match self.0.load(Ordering::Relaxed) {
@@ -35,7 +35,9 @@ impl Switch {
             let _ = file.write_all([site, "\n"].concat().as_bytes());
         }
         let on = variable("PLANTED_BUG").unwrap_or_default();
-        let index = bugs.iter().position(|bug| *bug == on);
+        let index = bugs
+            .iter()
+            .position(|bug| on.split(',').any(|on| on == *bug));
         let position = index.map_or(0, |index| index + 1);
         self.0.store(position, Ordering::Relaxed);
         position
