@@ -50,9 +50,10 @@ pub(super) fn of(
         has_large_results,
         retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
         has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..))),
+        // The cluster time may jump when a dead node returns, or a server is converted.
         may_drop_changes: has_small_budgets
             || has_large_results
-            || has_operation(|it| matches!(it, Operation::LeapClock(..)))
+            || has_operation(|it| matches!(it, Operation::LeapClock(..) | Operation::Recover(..)))
             || scenario.deployment().is_some_and(|it| it.begins_alone),
         has_earlier_run: false,
         age_error: plan

@@ -22,6 +22,8 @@
 //! cluster. The same commands in the same order give the same replies and the same state, byte for
 //! byte.
 //!
+//! The sizes of pages, batches and queues are its [`Limits`].
+//!
 //! # Folders
 //!
 //! | folder | holds |

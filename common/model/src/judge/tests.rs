@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Event, History, Moment, Record, Watch, judge};
+use super::{Copied, Event, History, Moment, Record, Watch, judge};
 use crate::{
     api::{
         Call, Change, ChangeKind, Check, Committed, Page, Problem, Query, Range, Read, Reply,
@@ -160,6 +160,54 @@ fn stale_read_shows_only_committed_values() {
         (false, row("1")),
         "a read has the wrong version",
     );
+}
+
+#[test]
+fn stale_read_is_no_older_than_its_age() {
+    let history = |age_ms| {
+        let mut history = new().put(0, "1").put(100, "2");
+        (
+            history.environment.is_cluster,
+            history.environment.age_error,
+        ) = (true, Some(Duration::ZERO));
+        let found = Rows {
+            rows: vec![row("1")],
+            age: Some(Duration::from_millis(age_ms)),
+            ..Rows::default()
+        };
+        history.call(
+            500,
+            Call::StaleRead(Query::Values(vec![KEY.into()]), None),
+            Reply::Rows(found),
+        )
+    };
+    assert_tells_apart(history, 395, 385, "a stale read is older than its age");
+}
+
+#[test]
+fn copy_is_one_state_with_all_owed_writes() {
+    let history = |(until_ms, rows)| {
+        let mut history = new().put(0, "1").put(100, "2");
+        let (name, complete_until) = ("the copy", Duration::from_millis(until_ms));
+        history.copies.push(Copied {
+            name,
+            complete_until,
+            rows,
+        });
+        history
+    };
+    let expiring = Row {
+        ttl: Some(9),
+        ..row("2")
+    };
+    for rows in [vec![], vec![row("1")], vec![row("9")], vec![expiring]] {
+        assert_tells_apart(
+            history,
+            (105, vec![row("1")]),
+            (115, rows),
+            "the copy is no state",
+        );
+    }
 }
 
 #[test]

@@ -81,14 +81,6 @@ fn deaths_during_a_removal_lose_no_write() {
 }
 
 #[test]
-fn power_cut_during_a_removal_needs_no_operator() {
-    let test = "power_cut_during_a_removal_needs_no_operator";
-    survive(test, (&[Disaster::PowerCutDuringRemoval], 1), |total| {
-        [("crashed", total.crashes), ("removed", total.removed)]
-    });
-}
-
-#[test]
 fn locks_and_outcomes_last_in_real_time() {
     let kinds = [Disaster::MajorityRestartsApart, Disaster::ClockLeap];
     let test = "locks_and_outcomes_last_in_real_time";

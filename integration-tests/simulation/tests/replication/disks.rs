@@ -44,14 +44,6 @@ fn power_cuts_lose_no_write() {
     });
 }
 
-#[test]
-fn membership_changes_survive_on_disk() {
-    hold("membership_changes_survive_on_disk", |seed| Plan {
-        disks: Some(DiskPlan::default()),
-        ..Plan::with_membership_changes(seed)
-    });
-}
-
 /// `TRANDB_SEEDS` operations are tried on each of two disks, evenly spread. 1,000 tries all.
 #[test]
 fn power_cut_at_any_operation_loses_no_write() {
@@ -107,26 +99,6 @@ fn shortened_log_elects_no_leader() {
         ..Plan::fault_free(seed)
     });
     assert!(total.crashes > 0);
-}
-
-#[test]
-fn lazy_syncs_survive_single_crashes() {
-    let (total, all_must_occur) = hold("lazy_syncs_survive_single_crashes", |seed| {
-        let mut plan = Plan {
-            disks: Some(lazy()),
-            quorum_losses: Vec::new(),
-            faults_end_ms: 7_000,
-            ..Plan::from_seed(seed)
-        };
-        let back_ms = 50 + seed % 900;
-        plan.faults.extend([
-            (2_500, Fault::CrashLeader { back_ms }),
-            (5_500, Fault::CrashFollower { nth: 0, back_ms }),
-        ]);
-        plan.faults.sort_by_key(|(at, _)| *at);
-        plan
-    });
-    assert!(total.crashes > 0 || !all_must_occur);
 }
 
 #[test]

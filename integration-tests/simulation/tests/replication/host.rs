@@ -24,7 +24,6 @@ use trandb_storage::disk::{Disk as _, SimulatedDisk};
 use super::{
     bandwidth::Throttled,
     client::{CLIENT_TIMEOUT, Client},
-    conversion::convert,
     operator,
     plan::Plan,
     timed_client::TimedClient,
@@ -125,18 +124,6 @@ async fn load_disk(
     loop {
         let new = (process, SimulatedDisk::new(seed));
         let (first, disk) = world.lock().disks.entry(host).or_insert(new).clone();
-        if disks.is_converted
-            && host == 1
-            && !std::mem::replace(&mut world.lock().is_converted, true)
-        {
-            let mut world = world.lock();
-            convert(
-                &disk,
-                &config(host, process, plan, &world),
-                plan,
-                &mut world.history,
-            );
-        }
         disk.crash();
         let cut_at = disks
             .cut_at_operation

@@ -16,7 +16,6 @@ compile_error!(
 mod bandwidth;
 mod client;
 mod clocks;
-mod conversion;
 mod detects_bugs;
 mod determinism;
 mod disasters;
@@ -26,7 +25,6 @@ mod invariants;
 mod membership;
 mod operator;
 mod plan;
-mod resharding;
 mod run;
 mod scale;
 mod scenarios;

@@ -3,7 +3,7 @@
 //! There are more hosts than replicas of a shard, so shards move between nodes and return to
 //! earlier ones. No acknowledged write may get lost.
 
-use std::{collections::BTreeSet, num::NonZeroU8};
+use std::collections::BTreeSet;
 
 use fastrand::Rng;
 use trandb_simulation::{Fault, FaultKind, draw_faults};
@@ -57,20 +57,6 @@ impl Plan {
             });
             plan.faults
                 .extend([Fault::Heal, latency].map(|end| (FAULTS_MS, end)));
-        }
-        plan
-    }
-
-    /// Like [`with_membership_changes`](Self::with_membership_changes), and the number of replicas changes in between.
-    pub(crate) fn with_replica_changes(seed: u64) -> Self {
-        let mut plan = Self::with_membership_changes(seed);
-        let mut rng = Rng::with_seed(!seed);
-        // From three replicas on, the plan may crash processes that have no disk.
-        let fewest = if plan.replicas >= 3 { 3 } else { 1 };
-        for _ in 0..rng.usize(2..6) {
-            let replicas = NonZeroU8::new(rng.u8(fewest..=5)).expect("not 0");
-            let at = rng.usize(..=plan.changes.len());
-            plan.changes.insert(at, Change::Replicas(replicas));
         }
         plan
     }

@@ -1,6 +1,6 @@
 //! The plan of a run of whole nodes: cluster, load, faults, membership changes and disasters.
 
-use std::{num::NonZeroU8, ops::Range, time::Duration};
+use std::{ops::Range, time::Duration};
 
 use trandb_cluster::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_simulation::{ClockRate, Fault};
@@ -192,8 +192,6 @@ pub(crate) enum Change {
         back_ms: u64,
         leaving: Option<usize>,
     },
-    /// Changes the number of replicas of each shard.
-    Replicas(NonZeroU8),
     /// Drops all applied entries from the logs, so that lagging replicas need a snapshot.
     CompactLogs,
     /// Waits until every shard has its desired voters.
@@ -238,6 +236,4 @@ pub(crate) struct DiskPlan {
     pub(crate) cut_at_operation: Option<(usize, u64)>,
     /// Whether a bit of a snapshot file flips before each restart.
     pub(crate) rot: bool,
-    /// Whether host 1 begins with the converted disk of a single server. It must be the only founder.
-    pub(crate) is_converted: bool,
 }

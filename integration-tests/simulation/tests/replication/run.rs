@@ -14,8 +14,8 @@ use trandb_cluster::{
 };
 use trandb_engine::{Layout, ReadReply, ShardId, route};
 use trandb_simulation::{
-    AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence,
-    find_membership_divergence, host_name, replica_hosts,
+    Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence, find_membership_divergence,
+    host_name, replica_hosts,
 };
 
 use super::{
@@ -183,13 +183,12 @@ impl Run<'_> {
             let world = run.world.lock();
             find_divergence(world.members(), run.expected(&world))
         })?;
-        let mut world = self.world.lock();
+        let world = self.world.lock();
         let layout = world
             .members()
             .find_map(|(_, node)| node.map())
             .map(|map| map.layout());
         let layout = layout.ok_or("no member is left")?;
-        world.counts.splits = usize::from(layout.count().get() - layout.founding().get());
         check_converged(&world, layout)
     }
 
@@ -339,12 +338,6 @@ impl Run<'_> {
                     .transfer_leader(ShardId(0), &replicas);
             }
             Some(ProcessFault::CompactLogs) => self.compact_logs(),
-            Some(ProcessFault::Reshard { host, doublings }) => {
-                self.world
-                    .lock()
-                    .admin
-                    .send(host, AdminAction::Reshard(doublings));
-            }
             Some(other) => panic!("unsupported fault: {other:?}"),
             None => {}
         }

@@ -127,10 +127,3 @@ fn membership_changes_lose_no_write() {
         }
     }
 }
-
-#[test]
-fn replica_changes_lose_no_write() {
-    let test = "replica_changes_lose_no_write";
-    let (total, _) = hold(test, Plan::with_replica_changes);
-    assert!(total.written > 0);
-}

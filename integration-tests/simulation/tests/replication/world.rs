@@ -50,8 +50,6 @@ pub(crate) struct Counts {
     pub(crate) locks: usize,
     /// Transactions whose outcomes were retained.
     pub(crate) outcomes: usize,
-    /// Shards that have split.
-    pub(crate) splits: usize,
 }
 
 impl Counts {
@@ -74,7 +72,6 @@ impl Counts {
         self.returned += other.returned;
         self.locks += other.locks;
         self.outcomes += other.outcomes;
-        self.splits += other.splits;
     }
 
     /// The number of client requests that have ended, whatever their result.
@@ -113,8 +110,6 @@ pub(crate) struct PendingRecovery {
 
 #[derive(Default)]
 pub(crate) struct World {
-    /// Whether host 1 has got the disk of a single server.
-    pub(crate) is_converted: bool,
     /// The live processes by host, each with its number, or with that of the first one on its disk.
     pub(crate) nodes: BTreeMap<usize, (u64, Node)>,
     pub(crate) admin: AdminQueues,

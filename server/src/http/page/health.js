@@ -110,7 +110,7 @@ function* clusterFindings(cluster, shards) {
   // The findings of this node name its own disk and memory.
   const me = cluster.members.find(({ node }) => node === cluster.node)?.name;
   for (const { member, kind, detail, remedy } of cluster.problems ?? []) {
-    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags"].includes(kind);
+    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags", "transfer_fails"].includes(kind);
     if (member !== me || isOnlyInCluster) yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
   }
   const removed = (cluster.removed ?? []).filter(({ holds }) => holds > 0).map(({ name }) => visible(name));

@@ -56,6 +56,10 @@ const LAGGING: Check = Check::warning(
     "replica_lags",
     "This is normal after a start. If it lasts, check the node's disk, CPU and network.",
 );
+const TRANSFER_FAILS: Check = Check::problem(
+    "transfer_fails",
+    "Check the node's network, or prefer another zone: `trandb cluster leader-zone --help`.",
+);
 const IN_DOUBT: Check = Check::problem(
     "transactions_in_doubt",
     "Restore the unavailable shards. The transactions are then resolved, and release their locks.",
@@ -210,6 +214,7 @@ fn node_problems(survey: &Survey, report: &mut Report) {
             "resharding_stalled" => RESHARDING_STALLED,
             "copy_fails" => COPY_FAILS,
             "replica_lags" => LAGGING,
+            "transfer_fails" => TRANSFER_FAILS,
             _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
             "disk_stalled" => DISK_STALLED,
             "disk_full" => DISK_FULL,

@@ -147,6 +147,7 @@ fn gauges_are_reported_beyond_their_thresholds() {
 fn problems_that_nodes_see_at_each_other_are_reported_once() {
     for (member, kind, expected) in [
         ("n2", "shards_declined", "shards_declined"),
+        ("n2", "transfer_fails", "transfer_fails"),
         ("n9", "removed_voter_down", "removed_voter_down"),
         ("n9", "disk_stalled", "disk_stalled"),
         // Its own metrics decide.

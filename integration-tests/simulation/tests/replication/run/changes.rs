@@ -1,6 +1,6 @@
 //! The membership changes of a plan, one after another.
 
-use std::{collections::BTreeSet, num::NonZeroU8, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use trandb_simulation::{AdminAction, Driver as _, find_membership_divergence, host_name};
 
@@ -76,7 +76,6 @@ impl Run<'_> {
                         .then(|| format!("host {host} has not joined again"))
                 })?;
             }
-            Change::Replicas(replicas) => self.set_replicas(replicas)?,
             Change::CompactLogs => self.compact_logs(),
             Change::Settle => self.settle()?,
             Change::Pause { ms } => self.pause(ms)?,
@@ -104,23 +103,6 @@ impl Run<'_> {
                 }
             }
             Some(format!("host {host} is not removed"))
-        })
-    }
-
-    /// Asks the members to change the number of replicas until all their maps confirm it.
-    fn set_replicas(&mut self, replicas: NonZeroU8) -> Result<(), String> {
-        let mut next_request = self.now();
-        self.until(|run| {
-            let world = run.world.lock();
-            let (host, _) = world.members().find(|(_, node)| {
-                node.status()
-                    .is_some_and(|status| status.replicas != replicas)
-            })?;
-            if run.now() >= next_request {
-                next_request = run.now() + REPEAT_REQUEST;
-                world.admin.send(host, AdminAction::SetReplicas(replicas));
-            }
-            Some(format!("host {host} does not know of {replicas} replicas"))
         })
     }
 

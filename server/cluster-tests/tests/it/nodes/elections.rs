@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{advance, sleep};
 
-use super::cluster::{Cluster, SHARD, put, throughout, within};
+use super::cluster::{Cluster, SHARD, after, put, throughout, within};
 use trandb_cluster::{group::Role, node::RequestError};
 
 /// Each node has a replica. No node is declared dead, since that would also move its leaderships.
@@ -100,4 +100,32 @@ async fn cut_off_leader_refuses_writes_with_a_known_outcome() {
     sleep(Duration::from_secs(3)).await;
     let reply = cluster.execute(leader, &put("k", "v")).await;
     assert_eq!(reply.map(drop), Err(RequestError::Unavailable));
+}
+
+/// A round trip to the preferred leader takes so long that it cannot win an election.
+#[tokio::test(start_paused = true)]
+async fn failing_transfer_backs_off_and_is_named() {
+    let mut cluster = Cluster::new(3).with(|config| config.info.zone = config.info.name.clone());
+    cluster.network.move_away(2);
+    cluster.start_all();
+    within(30, "a cluster", || {
+        cluster.is_ready(0) && cluster.is_ready(1)
+    })
+    .await;
+    let prefer = async |zone: &str| {
+        let reply = cluster
+            .node(0)
+            .set_leader_zone(zone.to_owned(), after(5))
+            .await;
+        assert_eq!(reply, Ok(()));
+    };
+    prefer("n3").await;
+    within(15, "the problem is named", || {
+        cluster.problems(0) == ["n3 transfer_fails"]
+    })
+    .await;
+    let (_, term) = role_and_term(&cluster, 0);
+    throughout(15, "no election", || role_and_term(&cluster, 0).1 == term).await;
+    prefer("n1").await;
+    within(10, "the problem is gone", || cluster.problems(0).is_empty()).await;
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 use trandb_cluster::{
     ids::Epoch,
@@ -14,7 +14,7 @@ use trandb_engine::{Condition, ListQuery, ShardId};
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, throughout, value, within},
+    cluster::{Cluster, SHARD, after, key, put, throughout, value, within},
     databases::put_key,
 };
 
@@ -223,6 +223,23 @@ async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
         let found = found.map(|found| Some(found?.value));
         assert_eq!(found, Ok(Some(value("new"))), "{name}");
     }
+}
+
+/// Until then, a shard may still prove a split that takes half of the keys of another shard.
+#[tokio::test(start_paused = true)]
+async fn recovered_shard_takes_no_write_before_all_have_told_their_splits() {
+    let mut cluster = Cluster::new(3).with_shards(2, 3).run().await;
+    cluster.crash(&DEAD);
+    let cluster = &cluster;
+    let writes = join_all((0..400).map(async |turn| {
+        sleep(turn * Duration::from_millis(10)).await;
+        let is_written = cluster.execute(SURVIVOR, &put("k", "v")).await.is_ok();
+        let map = cluster.node(SURVIVOR).map().expect("a member");
+        assert!(!(is_written && map.is_settling()));
+        is_written
+    }));
+    let (recovered, written) = join(cluster.recover(SURVIVOR, &DEAD), writes).await;
+    assert!(recovered.is_ok() && written.contains(&true));
 }
 
 /// The survivor's map is from before the resharding, or from its beginning.

@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split},
     sync::{mpsc, watch},
-    time::sleep,
+    time::{Instant, sleep, sleep_until},
 };
 
 use trandb_cluster::{
@@ -27,6 +27,9 @@ use trandb_cluster::{
 /// A connection carries [`PACKET_BYTES`] in this time, in each direction.
 const LATENCY: Duration = Duration::from_millis(1);
 const PACKET_BYTES: usize = 4_096;
+
+/// The additional latency of a machine that is far away.
+const FAR_LATENCY: Duration = Duration::from_millis(190);
 
 /// The network between all machines. Clones are the same network.
 #[derive(Clone, Default)]
@@ -52,6 +55,8 @@ struct State {
     dialed: BTreeSet<(usize, String)>,
     /// The requests outside of Raft groups, while they are recorded.
     requests: Option<Vec<(GroupId, Bytes)>>,
+    /// A machine that is far from all others.
+    far: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -110,6 +115,11 @@ impl Switch {
     /// Ends the partition.
     pub(super) fn heal(&self) {
         self.isolate(&[]);
+    }
+
+    /// Puts `machine` far from all others. Must precede the first connection.
+    pub(super) fn move_away(&self, machine: usize) {
+        self.state().far = Some(machine);
     }
 
     pub(super) fn has_dialed(&self, machine: usize, addr: &str) -> bool {
@@ -185,6 +195,37 @@ impl Switch {
     }
 }
 
+/// Delays both directions of `stream` by [`FAR_LATENCY`], without lowering its bandwidth.
+fn delayed(stream: DuplexStream) -> DuplexStream {
+    let (outer, inner) = duplex(PACKET_BYTES);
+    let [(a_read, a_write), (b_read, b_write)] = [stream, inner].map(split);
+    tokio::spawn(delay(a_read, b_write));
+    tokio::spawn(delay(b_read, a_write));
+    outer
+}
+
+async fn delay(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+) -> io::Result<()> {
+    let (sender, mut packets) = mpsc::unbounded_channel();
+    let receive = async move {
+        let mut packet = vec![0; PACKET_BYTES];
+        while let bytes @ 1.. = from.read(&mut packet).await? {
+            drop(sender.send((Instant::now() + FAR_LATENCY, packet[..bytes].to_vec())));
+        }
+        Ok(())
+    };
+    let send = async {
+        while let Some((arrival, packet)) = packets.recv().await {
+            sleep_until(arrival).await;
+            to.write_all(&packet).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(receive, send).map(drop)
+}
+
 impl Process {
     async fn ended(&self) {
         drop(self.has_ended.subscribe().wait_for(|ended| *ended).await);
@@ -216,6 +257,12 @@ impl Network for Port {
         if *caller.has_ended.borrow() || *callee.has_ended.borrow() || incoming.send(far).is_err() {
             return Err(refused());
         }
+        let is_far = |it: &Process| switch.state().far == Some(it.machine);
+        let a = if is_far(&caller) == is_far(&callee) {
+            a
+        } else {
+            delayed(a)
+        };
         tokio::spawn(switch.relay([caller, callee], [a, b]));
         Ok(near)
     }

@@ -44,9 +44,8 @@ async fn minority_answers_and_tells_its_age() {
     for database in &minority {
         let (found, age) = read(database, None).unwrap().unwrap();
         assert!(found == value("old") && age >= 8, "{age}");
-        assert!(!matches!(read(database, Some(5 * SECOND)), Ok(Some(_))));
+        assert_eq!(read(database, Some(5 * SECOND)), Err(Error::TooStale));
     }
-    assert_eq!(read(&minority[1], Some(5 * SECOND)), Err(Error::TooStale));
     cluster.network.heal();
     within(10, "the replica is current", || {
         read(&minority[1], Some(SECOND)) == Ok(Some((value("new"), 0)))

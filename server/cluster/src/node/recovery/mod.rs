@@ -48,6 +48,7 @@
 //!   one.
 //! - Every node that may hold a replica is asked, removed ones included. Any of them may be the survivor.
 //! - A shard starts empty only if an operator has accepted that for this shard.
+//! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!
 //! Tests: `quorum_loss`; `nodes/lost_splits.rs` of `cluster-tests`; `integration-tests/simulation/tests`;
