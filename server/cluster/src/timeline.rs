@@ -7,6 +7,8 @@
 //!
 //! Tests: here, and `nodes/diverged.rs` of `cluster-tests`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{cluster_map::IncarnationId, ids::Epoch};
@@ -76,6 +78,8 @@ pub(crate) struct Timelines {
     ended: Vec<TimelinePoint>,
     /// Whether the present timeline is [settling](crate::cluster_map::ClusterMap::is_settling).
     pub(crate) is_settling: bool,
+    /// Each number of shards at which the map has settled, with the last epoch of the members group in which it did.
+    pub(crate) settled: BTreeMap<u16, Epoch>,
 }
 
 impl Timelines {

@@ -192,6 +192,11 @@ pub enum AdminError {
         "no member is in this zone: `trandb cluster status` shows the zones, and --zone sets that of a node"
     )]
     UnknownZone,
+    /// This member runs, and has joined after the last change that the asked node knows.
+    #[error(
+        "this node has missed that {0} has joined, and {0} may hold newer data: send the command to {0}"
+    )]
+    MissedMember(String),
 }
 
 fn listed(shards: &[impl ToString]) -> String {

@@ -283,6 +283,7 @@ impl From<AdminError> for Rejection {
             | AdminError::MemberAlive(_)
             | AdminError::WouldStartEmpty(_)
             | AdminError::SurvivorRemoved(_)
+            | AdminError::MissedMember(_)
             | AdminError::NeedsUpgrade(_)
             | AdminError::UnreachableShardCount(_)
             | AdminError::LacksMemory { .. }

@@ -118,7 +118,7 @@ impl Simulation<'_> {
     }
 
     /// Follows the advice of each refusal, until the command succeeds.
-    fn repeat_recovery(&mut self, host: usize) -> Result<Vec<RecoveredGroup>, String> {
+    fn repeat_recovery(&mut self, mut host: usize) -> Result<Vec<RecoveredGroup>, String> {
         let (mut flags, mut last) = (Flags::default(), None);
         for _ in 0..COMMANDS_MAX {
             let result = self.command_recovery(host, &flags)?;
@@ -135,6 +135,10 @@ impl Simulation<'_> {
                 Ok(recovered) => return Ok(recovered.clone()),
                 Err(AdminError::MayHoldNewerData(name)) if !is_running(name) => {
                     flags.dead.insert(name.clone());
+                }
+                Err(AdminError::MissedMember(name)) => {
+                    let mut running = self.running_hosts().into_iter();
+                    host = running.find(|it| host_name(*it) == *name).unwrap_or(host);
                 }
                 Err(AdminError::WouldStartEmpty(shards)) => {
                     self.context

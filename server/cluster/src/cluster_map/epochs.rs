@@ -65,9 +65,20 @@ impl ClusterMap {
             return MapReply::Invalid;
         }
         if std::mem::take(&mut self.timelines.is_settling) {
+            self.timelines
+                .settled
+                .insert(shards.get(), self.members_group.epoch);
             self.version += 1;
         }
         MapReply::Ack
+    }
+
+    /// The earliest epoch of the replicas from which `shard` may be recovered. If the map has settled without the shard,
+    /// the replicas from before that belong to a lost child with the same id.
+    pub fn shard_origin(&self, shard: ShardId) -> Epoch {
+        let settled = self.timelines.settled.range(..=shard.0).next_back();
+        let earliest = settled.map_or(Epoch::FIRST, |(_, epoch)| Epoch::founding_in(*epoch));
+        self.shard_epoch(shard).origin().max(earliest)
     }
 
     /// The earliest epoch in which a replica of `shard` belongs to this cluster. If the map lacks the shard, that

@@ -63,6 +63,8 @@ pub(crate) enum PeerRequest {
     ReserveMemory(ShardId, u64),
     /// Fetches the receiver's `UsageReport`.
     Usage,
+    /// Like [`ReplicaSummaries`](Self::ReplicaSummaries). Beside each summary stands whether it is that of a partial copy.
+    ReplicaSummariesWithCopies,
 }
 
 /// A request for a shard that the receiver leads.

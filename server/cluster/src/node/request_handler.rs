@@ -52,7 +52,7 @@ impl Handler for RequestHandler {
         let member = self.member.get();
         if request.group == GroupId::BOOTSTRAP {
             let groups = member.map(|member| &*member.groups);
-            return self.bootstrap.handle(groups, &request.body).await;
+            return self.bootstrap.handle(groups, from, &request.body).await;
         }
         let member = member.ok_or(Refusal::UnknownGroup)?;
         if request.group == GroupId::NODE {
@@ -122,6 +122,12 @@ async fn handle_peer_request(
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
+        PeerRequest::ReplicaSummariesWithCopies => {
+            let summaries = replica_summaries(groups).into_iter();
+            encode(&Vec::from_iter(
+                summaries.map(|it| (it.is_partial_copy, it)),
+            ))
+        }
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),
         PeerRequest::ReserveMemory(shard, bytes) => encode(

@@ -172,6 +172,7 @@ pub fn first_version(group: GroupId, body: &[u8]) -> u16 {
         PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
         PeerRequest::ReserveMemory(..) => 7,
         PeerRequest::Usage => 12,
+        PeerRequest::ReplicaSummariesWithCopies => 13,
         _ => 1,
     }
 }

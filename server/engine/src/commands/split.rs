@@ -208,6 +208,16 @@ impl SplitCommand {
         }
     }
 
+    /// Whether a child has all its keys after this step.
+    pub fn completes_child(&self) -> bool {
+        match self {
+            Self::Import(page) | Self::ImportWithNotes(page, _) => page.is_last(),
+            Self::Confirm(_) => true,
+            Self::Partitioned(_, step) => step.completes_child(),
+            _ => false,
+        }
+    }
+
     /// An upper bound of the memory that the step adds to a shard, and of its encoded items, in bytes.
     pub fn bytes(&self) -> u64 {
         match self {

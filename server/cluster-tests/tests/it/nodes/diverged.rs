@@ -63,3 +63,22 @@ async fn both_sides_of_a_broken_network_keep_their_writes() {
     cluster.network.heal();
     assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
 }
+
+/// The old nodes elect a leader of the members group, and reach the survivor before they have fetched its map.
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_begin_no_recovery_of_their_own() {
+    for delay_ms in [0, 250, 500, 750] {
+        let mut cluster = Cluster::new(3).on_disks(Fsync::EverySecond).run().await;
+        cluster.write(FIRST, "k", "common").await;
+        sleep(Duration::from_secs(2)).await;
+        cluster.crash(&[FIRST, BYSTANDER]);
+        go_on_alone(&cluster, SECOND, "kept").await;
+        sleep(Duration::from_secs(2)).await;
+        cluster.crash(&[SECOND]);
+        cluster.start(FIRST);
+        cluster.start(BYSTANDER);
+        sleep(Duration::from_millis(5_000 + delay_ms)).await;
+        let cluster = cluster.run().await;
+        assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
+    }
+}

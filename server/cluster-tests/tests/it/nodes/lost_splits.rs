@@ -170,6 +170,20 @@ async fn removed_nodes_with_lost_children_end() {
     }
 }
 
+/// A later recovery may inherit a child, but none from before the map has settled without it.
+#[tokio::test(start_paused = true)]
+async fn lost_child_never_survives_a_later_recovery() {
+    let cluster = recovered_without_the_splits(CLUSTER_EPOCHS).await;
+    let mut map = cluster.node(SURVIVOR).map().expect("a member");
+    let founding = map.shard_origin(ShardId(1));
+    assert!(founding > Epoch::FIRST);
+    map.begin_epoch(Epoch(3), cluster.status(SURVIVOR).me.node);
+    assert_eq!(
+        [SHARD, ShardId(1)].map(|shard| map.shard_origin(shard)),
+        [Epoch::FIRST, founding]
+    );
+}
+
 /// The recovery restarts the map, and stops because the survivor has no replica of the parent.
 #[tokio::test(start_paused = true)]
 async fn split_resumes_by_itself_when_its_nodes_are_back() {

@@ -170,3 +170,22 @@ async fn auto_if_leader_recovers_only_from_the_leader() {
 async fn auto_recovers_from_a_follower() {
     assert!(recovers(RecoveryMode::Auto, false).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn outdated_survivor_defers_to_a_member_that_it_has_missed() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[2]);
+    let new = cluster.add();
+    cluster.start(new);
+    sleep(Duration::from_secs(20)).await;
+    cluster.write(new, "k", "new").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[0, 1]);
+    sleep(Duration::from_secs(3)).await;
+    cluster.start(2);
+    sleep(Duration::from_secs(3)).await;
+    let refusal = AdminError::MissedMember("n4".to_owned());
+    assert_eq!(cluster.recover(2, &[0, 1]).await, Err(refusal));
+    cluster.recover(new, &[0, 1]).await.expect("recovered");
+    assert_eq!(cluster.read(new, "k").await.value, value("new"));
+}

@@ -16,7 +16,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
     codec::{decode, encode},
     group::{Group as _, ProposeError},
-    ids::ClusterId,
+    ids::{ClusterId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{health::local_health::LocalHealth, replicas::groups::Groups},
     node_health::NodeHealth,
@@ -36,9 +36,14 @@ impl BootstrapHandler {
     pub(crate) async fn handle(
         &self,
         groups: Option<&Groups>,
+        from: NodeId,
         body: &[u8],
     ) -> Result<Bytes, Refusal> {
-        let response = match decode(body).ok_or(Refusal::Malformed)? {
+        let request = decode(body).ok_or(Refusal::Malformed)?;
+        if let (Some(groups), BootstrapRequest::ProbeWithObstacles { name }) = (groups, &request) {
+            groups.record_probe(from, name);
+        }
+        let response = match request {
             BootstrapRequest::Discover {
                 name, abandoned, ..
             } => self.discover(groups, &name, abandoned),

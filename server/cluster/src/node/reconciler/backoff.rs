@@ -28,7 +28,6 @@ struct Attempts {
     to: NodeId,
     first_at: Instant,
     last_at: Instant,
-    pause: Duration,
     /// The last time at which another node was seen to lead, or none.
     unled_at: Instant,
 }
@@ -46,16 +45,14 @@ impl Backoff {
             to,
             first_at: earlier.map_or(now, |it| it.first_at),
             last_at: now,
-            pause: earlier.map_or(PAUSE_MIN, |it| PAUSE_MAX.min(2 * it.pause)),
             unled_at: now,
         });
     }
 
-    /// Follows the group's `leader`. `preferred` is `None` while the preferred leader is unfit: a node that restarts
-    /// gets a new chance.
+    /// Follows the group's `leader`. `should_lead` is false for an unfit node: one that restarts gets a new chance.
     pub(super) fn observe(
         &mut self,
-        preferred: Option<NodeId>,
+        should_lead: impl Fn(NodeId) -> bool,
         leader: Option<NodeId>,
         now: Instant,
     ) -> Option<Transfer> {
@@ -63,12 +60,14 @@ impl Backoff {
             if leader != Some(attempts.to) {
                 attempts.unled_at = now;
             }
-            preferred != Some(attempts.to) || now >= attempts.unled_at + LASTS_AFTER
+            !should_lead(attempts.to) || now >= attempts.unled_at + LASTS_AFTER
         });
         self.0.map(|attempts| Transfer {
             to: attempts.to,
             has_failed: attempts.unled_at >= attempts.first_at + FAILS_AFTER,
-            is_paused: now < attempts.last_at + attempts.pause,
+            is_paused: now
+                < attempts.last_at
+                    + PAUSE_MAX.min(PAUSE_MIN + (attempts.last_at - attempts.first_at)),
         })
     }
 }
@@ -85,7 +84,7 @@ mod tests {
         for second in 0..3_600 {
             let now = start + Duration::from_secs(second);
             let leads = attempts.last().is_some_and(|at| second <= at + lasts);
-            let transfer = backoff.observe(FAR, FAR.filter(|_| leads), now);
+            let transfer = backoff.observe(|_| true, FAR.filter(|_| leads), now);
             assert_eq!(
                 transfer.is_some_and(|it| it.has_failed),
                 lasts < 2 && second >= 5
@@ -108,7 +107,7 @@ mod tests {
     fn another_preference_ends_the_pause() {
         let (mut backoff, now) = (Backoff::default(), Instant::now());
         backoff.attempt(NodeId(3), now);
-        assert!(backoff.observe(FAR, None, now).is_some());
-        assert_eq!(backoff.observe(Some(NodeId(2)), None, now), None);
+        assert!(backoff.observe(|_| true, None, now).is_some());
+        assert_eq!(backoff.observe(|_| false, None, now), None);
     }
 }

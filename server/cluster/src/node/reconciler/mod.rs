@@ -26,10 +26,10 @@ use super::{
 };
 use crate::{
     cluster_map::ClusterMap,
-    group::{ChangeError, Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
+    group::{Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
     ids::{GroupId, NodeId},
     limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
-    node_health::DiskCondition,
+    node_health::{DiskCondition, Transfer},
     peer::Peers,
     transport::Address,
 };
@@ -132,7 +132,12 @@ impl Reconciler {
             let _permit = self.change_permits.acquire().await;
             // The permit may have taken long, so decide again.
             if let Some(step) = self.next_step(group, &replica) {
-                if let Step::TransferLeadership(to) = step {
+                let heir = match step {
+                    Step::TransferLeadership(to) => Some(to),
+                    Step::HandOverLeadership => self.choose_heir(group, &replica),
+                    _ => None,
+                };
+                if let Some(to) = heir {
                     backoff.attempt(to, Instant::now());
                 }
                 self.take_step(group, &replica, step).await;
@@ -148,14 +153,25 @@ impl Reconciler {
         backoff: &mut Backoff,
     ) {
         let status = replica.map(RaftGroup::status);
-        let leader = status.and_then(|it| it.leader.filter(|_| it.leader_is_active));
+        let leader = status
+            .as_ref()
+            .and_then(|it| it.leader.filter(|_| it.leader_is_active));
         let desired = self
             .groups
             .map(|map| DesiredMembership::of_group(map, group));
         let unfit = self.peer_health.borrow().unfit();
-        let preferred = desired.map(|desired| desired.leader);
-        let preferred = preferred.filter(|node| replica.is_some() && !unfit.contains(node));
-        let transfer = backoff.observe(preferred, leader, Instant::now());
+        let should_lead = |node| {
+            desired
+                .as_ref()
+                .zip(status.as_ref())
+                .is_some_and(|(desired, status)| {
+                    let mut voters = status.membership.voters.iter().flatten();
+                    let needs_heir = voters.any(|voter| !desired.voters.contains(voter));
+                    !unfit.contains(&node)
+                        && (node == desired.leader || needs_heir && desired.voters.contains(&node))
+                })
+        };
+        let transfer = backoff.observe(should_lead, leader, Instant::now());
         self.local_health.transfers.send_modify(|transfers| {
             transfers.remove(&group);
             transfers.extend(transfer.map(|transfer| (group, transfer)));
@@ -203,20 +219,28 @@ impl Reconciler {
             let desired = DesiredMembership::of_group(map, group)?;
             next_step(&status, map, &desired, &avoided)
         });
-        let is_paused = |to| {
-            let own = self.local_health.transfers.borrow();
-            let all = peers
-                .reports
-                .values()
-                .map(|it| &it.transfers)
-                .chain([&*own]);
-            all.filter_map(|transfers| transfers.get(&group))
-                .any(|it| it.to == to && it.is_paused)
-        };
+        let is_paused = |to| self.has_transfer(&peers, group, |it| it.to == to && it.is_paused);
         match step {
             Some(Step::TransferLeadership(to)) if !could_win(to) || is_paused(to) => None,
             step => step,
         }
+    }
+
+    /// Whether any node reports such a transfer of `group`.
+    fn has_transfer(
+        &self,
+        peers: &PeerHealth,
+        group: GroupId,
+        is_such: impl Fn(&Transfer) -> bool,
+    ) -> bool {
+        let own = self.local_health.transfers.borrow();
+        let all = peers
+            .reports
+            .values()
+            .map(|it| &it.transfers)
+            .chain([&*own]);
+        all.filter_map(|transfers| transfers.get(&group))
+            .any(is_such)
     }
 
     /// Asks the node `new` to reserve the memory for a replica. Returns whether the replica may be added.
@@ -256,7 +280,10 @@ impl Reconciler {
                     .await
             }
             Step::AddLearner(learner) => replica.add_learner(learner, id_scheme, deadline).await,
-            Step::HandOverLeadership => self.hand_over_leadership(group, replica).await,
+            Step::HandOverLeadership => match self.choose_heir(group, replica) {
+                Some(to) => replica.transfer_leadership(to).await,
+                None => Ok(()),
+            },
             Step::TransferLeadership(to) | Step::Abdicate(to) => {
                 replica.transfer_leadership(to).await
             }
@@ -269,22 +296,27 @@ impl Reconciler {
         }
     }
 
-    /// Hands over to the most up-to-date desired voter that responds, if there is one.
-    async fn hand_over_leadership<S: StateMachine>(
+    /// The most up-to-date desired voter that responds. A change of the membership waits for it, so only an heir that
+    /// has failed for seconds gets a pause.
+    fn choose_heir<S: StateMachine>(
         &self,
         group: GroupId,
         replica: &RaftGroup<S>,
-    ) -> Result<(), ChangeError> {
+    ) -> Option<NodeId> {
         let desired = self
             .groups
             .map(|map| DesiredMembership::of_group(map, group));
         let voters = desired.map(|desired| desired.voters).unwrap_or_default();
-        let unfit = self.peer_health.borrow().unfit();
-        let may_lead = |node| voters.contains(&node) && !unfit.contains(&node);
-        match replica.status().next_leader(may_lead) {
-            Some(to) => replica.transfer_leadership(to).await,
-            None => Ok(()),
-        }
+        let peers = self.peer_health.borrow();
+        let unfit = peers.unfit();
+        let is_paused = |to| {
+            self.has_transfer(&peers, group, |it| {
+                it.to == to && it.has_failed && it.is_paused
+            })
+        };
+        replica.status().next_leader(|node| {
+            voters.contains(&node) && !unfit.contains(&node) && !is_paused(node)
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     quorum_loss::plan_automatic_recovery,
-    summaries::{collect_summaries, summaries_of_group},
+    summaries::{collect_summaries, is_outdated, summaries_of_group},
 };
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply},
@@ -41,6 +41,9 @@ impl AutomaticRecovery {
 
     async fn recover_shards(&self) {
         let summaries = collect_summaries(&self.groups, &self.peers).await;
+        if is_outdated(&self.groups, &summaries) {
+            return;
+        }
         let mut recovered = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));

@@ -140,9 +140,9 @@ impl EpochFollower {
     /// Restarts a shard with this node as its only voter.
     async fn restart_shard(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
         let fence = slot.fence().await;
-        let old = slot.replica();
-        let new = match old {
-            Some(old) if old.has_log() && old.epoch() >= epoch.origin() => {
+        let origin = self.groups.map(|map| map.shard_origin(shard));
+        let new = match slot.replica() {
+            Some(old) if old.has_log() && old.epoch() >= origin => {
                 let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
                 factory
                     .restart_as_sole_voter(&old, epoch, addr, &factory.plan.config)

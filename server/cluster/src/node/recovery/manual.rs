@@ -15,7 +15,7 @@ use super::{
         ReplicaSummary, Survivors, choose_survivor, find_node, find_survivors, find_unaccounted,
         next_epoch,
     },
-    summaries::{collect_summaries, summaries_of_group},
+    summaries::{collect_summaries, is_outdated, summaries_of_group},
 };
 use crate::{
     cluster_map::{ClusterMap, Placement},
@@ -48,7 +48,7 @@ pub struct RecoveredGroup {
     pub epoch: Epoch,
     /// The node whose replica survived.
     pub survivor: NodeId,
-    /// Whether no replica had any data, so that the group restarted empty.
+    /// Whether no replica had the shard's keys, so that it restarted empty, or with a partial copy of a split.
     pub is_empty: bool,
 }
 
@@ -142,6 +142,9 @@ impl ManualRecovery<'_> {
         let Survivors::MostComplete(survivor, _) = survivors else {
             return Ok(());
         };
+        if let Some(name) = self.groups.missed_member() {
+            return Err(AdminError::MissedMember(name));
+        }
         self.check_all_accounted(&survivors, &summaries)?;
         let epoch = next_epoch(&survivors, &placement);
         if !self.begin_members_epoch_at(survivor, epoch).await {
@@ -202,7 +205,7 @@ impl ManualRecovery<'_> {
                 .groups
                 .map(|map| map.has_inherited_child() || map.is_settling())
             {
-                break;
+                return Ok(());
             }
             let summaries = collect_summaries(self.groups, self.peers).await;
             for (shard, _) in self.groups.shards() {
@@ -213,12 +216,15 @@ impl ManualRecovery<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(())
+        Err(AdminError::Unknown)
     }
 
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
         let summaries = collect_summaries(self.groups, self.peers).await;
+        if is_outdated(self.groups, &summaries) {
+            return Err(AdminError::Unknown);
+        }
         self.check_no_shard_hides_splits(&summaries)?;
         let mut empty = Vec::new();
         for (shard, _) in self.groups.shards() {
@@ -246,7 +252,7 @@ impl ManualRecovery<'_> {
         for shard in map.placed_shards() {
             let summaries = summaries_of_group(summaries, GroupId::of_shard(shard));
             if let Some(placement) = map.recoverable_placement(shard)
-                && find_survivors(placement, &summaries) == Survivors::NoData
+                && find_survivors(placement, &summaries).lack_keys()
                 && !self.may_start_empty.contains(&shard)
             {
                 self.check_all_accounted(&Survivors::NoData, &summaries)?;
@@ -276,7 +282,7 @@ impl ManualRecovery<'_> {
             return Ok(());
         };
         self.check_all_accounted(&survivors, summaries)?;
-        if survivors == Survivors::NoData && !self.may_start_empty.contains(&shard) {
+        if survivors.lack_keys() && !self.may_start_empty.contains(&shard) {
             return Err(AdminError::WouldStartEmpty(vec![shard]));
         }
         if self.groups.map(|map| map.info(survivor).is_none()) {
@@ -294,7 +300,7 @@ impl ManualRecovery<'_> {
                 shard: Some(shard),
                 epoch,
                 survivor,
-                is_empty: survivors == Survivors::NoData,
+                is_empty: survivors.lack_keys(),
             }),
             Err(AdminError::AlreadyRecovered) => {}
             Err(error) => return Err(error),

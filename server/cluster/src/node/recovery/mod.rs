@@ -47,7 +47,8 @@
 //! - A node in a later epoch never again votes, acknowledges or confirms anything in an earlier
 //!   one.
 //! - Every node that may hold a replica is asked, removed ones included. Any of them may be the survivor.
-//! - A shard starts empty only if an operator has accepted that for this shard.
+//! - A shard starts empty, or from a partial copy of its split, only if an operator has accepted that for this shard.
+//! - No map is recovered without a running member that it has missed, and no outdated map recovers a shard.
 //! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!

@@ -29,6 +29,9 @@ pub(in crate::node) struct ReplicaSummary {
     pub(super) voters: Vec<BTreeSet<ReplicaId>>,
     /// Whether the replica takes no part in elections.
     pub(super) abstains: bool,
+    /// Whether it is the replica of a child that lacks pages of its split. Not in the encoding of earlier versions.
+    #[serde(skip)]
+    pub(in crate::node) is_partial_copy: bool,
 }
 
 /// The replicas that are left of a group.
@@ -40,6 +43,17 @@ pub(super) enum Survivors<'a> {
     MostComplete(NodeId, &'a ReplicaSummary),
     /// No member that answers has any data.
     NoData,
+}
+
+impl Survivors<'_> {
+    /// Whether a recovery would lose keys of any age, and not only the latest writes.
+    pub(super) fn lack_keys(&self) -> bool {
+        match self {
+            Self::Sufficient => false,
+            Self::MostComplete(_, replica) => replica.is_partial_copy,
+            Self::NoData => true,
+        }
+    }
 }
 
 /// Finds the survivors of a group from the summaries of all nodes that answer.
@@ -174,13 +188,14 @@ pub(super) fn plan_automatic_recovery(
 ) -> Option<(Epoch, NodeId)> {
     let survivors = find_survivors(placement, summaries);
     let is_allowed = match mode {
+        _ if survivors.lack_keys() => false,
         _ if is_blocked_by_abstentions(&survivors, summaries) => true,
-        _ if placement.epoch.is_inherited() => survivors != Survivors::NoData,
+        _ if placement.epoch.is_inherited() => true,
         RecoveryMode::Manual => false,
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
         }
-        RecoveryMode::Auto => survivors != Survivors::NoData,
+        RecoveryMode::Auto => true,
     };
     let survivor = choose_survivor(&survivors, placement, summaries)?;
     let unaccounted = find_unaccounted(&survivors, map, summaries, &BTreeSet::new());
@@ -226,6 +241,7 @@ mod tests {
     fn replica(index: u64) -> ReplicaSummary {
         ReplicaSummary {
             abstains: false,
+            is_partial_copy: false,
             epoch: Epoch(1),
             last: Some(LogPosition { term: 1, index }),
             leader: None,

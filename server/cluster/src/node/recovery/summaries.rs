@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use trandb_database::protocol::CLUSTER_EPOCHS;
+use trandb_engine::{Command, ShardId};
+
 use super::quorum_loss::ReplicaSummary;
 use crate::{
+    cluster_map::ClusterMap,
     group::{Group as _, LogPosition, RaftGroup, Role, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     node::{
         peer_request::{self, PeerRequest},
-        replicas::groups::Groups,
+        replicas::{groups::Groups, replica::Replica},
     },
     peer::Peers,
+    transport::Address,
 };
 
 impl ReplicaSummary {
@@ -23,6 +28,7 @@ impl ReplicaSummary {
             created: LogPosition::default(),
             voters: Vec::new(),
             abstains: false,
+            is_partial_copy: false,
         }
     }
 
@@ -38,19 +44,35 @@ impl ReplicaSummary {
             created: group.id().created,
             voters: group.voters(),
             abstains: group.abstains(),
+            is_partial_copy: false,
         }
     }
 }
 
 /// Summarizes what this node holds of each group, by [`GroupId`].
 pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary> {
-    let shards = groups.shards().map(|(_, slot)| match slot.replica() {
-        Some(replica) => ReplicaSummary::new(&replica),
+    let founding = groups.layout.get().founding().get();
+    let shards = groups.shards().map(|(shard, slot)| match slot.replica() {
+        Some(replica) => ReplicaSummary {
+            is_partial_copy: shard.0 >= founding && !has_last_page(&replica),
+            ..ReplicaSummary::new(&replica)
+        },
         None => ReplicaSummary::empty(slot.epoch()),
     });
     std::iter::once(ReplicaSummary::new(&groups.members_group()))
         .chain(shards)
         .collect()
+}
+
+/// Whether the replica of a child has the last page of its split, applied or in its log.
+fn has_last_page(child: &RaftGroup<Replica>) -> bool {
+    let completes =
+        |command: &Command| matches!(command, Command::Split(step) if step.completes_child());
+    // The log comes first: its commands may be applied meanwhile.
+    child
+        .unapplied_commands()
+        .any(|command| completes(command.unstamped()))
+        || child.read_with(|replica| replica.shard().share().is_some())
 }
 
 /// Collects the summaries of all nodes that answer, this node included.
@@ -59,10 +81,54 @@ pub(super) async fn collect_summaries(
     peers: &Peers,
 ) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
     let others = groups.other_holders();
-    let summaries = peer_request::send_to_all(peers, &others, &PeerRequest::ReplicaSummaries);
-    let mut summaries: BTreeMap<_, _> = summaries.await.into_iter().collect();
+    let mut summaries = ask(groups, peers, &others).await;
     summaries.insert(groups.node, replica_summaries(groups));
+    groups.map(|map| {
+        for replicas in summaries.values_mut() {
+            let shards = (0..).map(ShardId).zip(replicas.iter_mut().skip(1));
+            for (shard, replica) in shards {
+                if replica.epoch < map.shard_origin(shard) {
+                    *replica = ReplicaSummary::empty(replica.epoch);
+                }
+                // Before the split is decided, the parent has all keys.
+                replica.is_partial_copy &= shard.0 < map.shard_count().get();
+            }
+        }
+    });
     summaries
+}
+
+async fn ask(
+    groups: &Groups,
+    peers: &Peers,
+    nodes: &[Address],
+) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
+    if groups.map(ClusterMap::protocol) < CLUSTER_EPOCHS {
+        let responses = peer_request::send_to_all(peers, nodes, &PeerRequest::ReplicaSummaries);
+        return responses.await.into_iter().collect();
+    }
+    let responses =
+        peer_request::send_to_all(peers, nodes, &PeerRequest::ReplicaSummariesWithCopies);
+    let join = |(is_partial_copy, summary)| ReplicaSummary {
+        is_partial_copy,
+        ..summary
+    };
+    let responses = responses.await.into_iter();
+    responses
+        .map(|(node, pairs): (_, Vec<_>)| (node, pairs.into_iter().map(join).collect()))
+        .collect()
+}
+
+/// Whether some node knows of a later recovery of the members group. This node's map must then recover no shard: the
+/// two sides would diverge.
+pub(super) fn is_outdated(
+    groups: &Groups,
+    summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+) -> bool {
+    let own = groups.members_group().epoch();
+    summaries_of_group(summaries, GroupId::MEMBERS)
+        .values()
+        .any(|replica| replica.epoch > own)
 }
 
 /// Selects the summaries of one group.

@@ -1,8 +1,11 @@
 //! The replicas of a member: one of the members group, and those of its shards.
 
-use std::sync::{
-    Arc, PoisonError, RwLock,
-    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
 };
 
 use tokio::time::Instant;
@@ -19,6 +22,9 @@ use crate::{
     peer::{AddressBook, Identity, Listing, Peers},
     transport::Address,
 };
+
+/// The time after its last probe for which a member counts as running.
+const PROBE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The replicas of a member.
 pub(crate) struct Groups {
@@ -43,6 +49,8 @@ pub(crate) struct Groups {
     newer_map: RwLock<Option<ClusterMap>>,
     /// Whether the newest map has evicted this node.
     evicted: AtomicBool,
+    /// The last probe of a member that is newer than the map: its id, its name, and the time.
+    unknown_prober: Mutex<Option<(NodeId, String, Instant)>>,
 }
 
 impl Groups {
@@ -69,6 +77,7 @@ impl Groups {
             shards: shards.into(),
             newer_map: RwLock::new(None),
             evicted: AtomicBool::new(false),
+            unknown_prober: Mutex::default(),
         };
         groups.follow_map();
         groups
@@ -224,6 +233,27 @@ impl Groups {
             let placement = map.placement(shard);
             placement.is_some_and(|placement| placement.voters.contains(&self.node))
         })
+    }
+
+    /// Records that the member `from` has probed this node.
+    pub(crate) fn record_probe(&self, from: NodeId, name: &str) {
+        if from > self.map(ClusterMap::last_node_id) {
+            let mut prober = self
+                .unknown_prober
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            *prober = Some((from, name.to_owned(), Instant::now()));
+        }
+    }
+
+    /// The name of a running member that has joined after this node's map.
+    pub(crate) fn missed_member(&self) -> Option<String> {
+        let (node, name, at) = self
+            .unknown_prober
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()?;
+        (node > self.map(ClusterMap::last_node_id) && at.elapsed() < PROBE_LIFETIME).then_some(name)
     }
 
     /// The addresses of all other members and departing nodes.

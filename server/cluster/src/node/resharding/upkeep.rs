@@ -15,14 +15,13 @@ use crate::{
 impl Resharder {
     pub(super) async fn keep_up(&self) {
         let mut has_more = false;
-        while has_more || self.next_round(POLL_INTERVAL).await {
+        while std::mem::take(&mut has_more) || self.next_round(POLL_INTERVAL).await {
             let (epoch, layout) = self.groups.layout.with_epoch();
             let Some(previous) = layout.previous() else {
                 continue;
             };
             self.record(epoch, layout, previous.next_split().parent.shard)
                 .await;
-            has_more = false;
             for shard in layout.shards() {
                 if let Some(group) = self.groups.replica(shard).filter(RaftGroup::is_leader) {
                     has_more |= self.keep_up_shard(epoch, layout, shard, &group).await;
