@@ -515,6 +515,7 @@ mod tests {
     #[test]
     fn only_an_inherited_child_continues_from_a_replica_of_before_the_recovery() {
         let earlier = ReplicaSummary {
+            is_partial_copy: false,
             epoch: Epoch(3),
             last: Some(LogPosition::default()),
             leader: None,
