@@ -240,6 +240,7 @@ impl MemberBuilder {
             peer_health,
             local_shards: Arc::clone(&local_shards),
         };
+        self.spawn_automatic_recovery(&groups, router.clone());
         resharding::spawn(
             admin.clone(),
             router.clone(),
@@ -407,6 +408,17 @@ impl MemberBuilder {
         diverged
     }
 
+    fn spawn_automatic_recovery(&self, groups: &Arc<Groups>, router: Router) {
+        let recovery = AutomaticRecovery {
+            groups: Arc::clone(groups),
+            peers: Arc::clone(&self.peers),
+            lifecycle: Arc::clone(&self.lifecycle),
+            router,
+            mode: self.config.recovery,
+        };
+        task::spawn(recovery.run());
+    }
+
     /// Spawns the loops that watch, retire and recover replicas.
     fn spawn_replica_loops(&self, groups: &Arc<Groups>, factory: Arc<ReplicaFactory>) {
         let watchdog = ReplicaWatchdog {
@@ -424,16 +436,9 @@ impl MemberBuilder {
             factory,
             lifecycle: Arc::clone(&self.lifecycle),
         };
-        let recovery = AutomaticRecovery {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-            mode: self.config.recovery,
-        };
         task::spawn(watchdog.run());
         task::spawn(retirement.run());
         task::spawn(epoch_follower.run());
-        task::spawn(recovery.run());
     }
 }
 

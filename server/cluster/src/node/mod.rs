@@ -517,7 +517,14 @@ impl Node {
         deadline: Instant,
     ) -> Result<Vec<RecoveredGroup>, AdminError> {
         let member = self.member.get().ok_or(AdminError::Unknown)?;
-        recovery::recover(&member.admin, dead, may_start_empty, deadline).await
+        recovery::recover(
+            &member.admin,
+            &member.router,
+            dead,
+            may_start_empty,
+            deadline,
+        )
+        .await
     }
 
     /// Reads the replica of a shard, for tests.

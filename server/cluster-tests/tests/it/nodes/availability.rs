@@ -182,6 +182,8 @@ async fn leaders_gather_in_their_zone_and_return_to_it() {
         Some("of n4")
     );
 
+    // A transfer that fails at once would be followed by a pause.
+    sleep(Duration::from_secs(1)).await;
     cluster.crash(&[3]);
     cluster.write(0, "k", "without the zone").await;
     cluster.join(3).await;

@@ -550,3 +550,21 @@ async fn only_doublings_are_accepted_and_only_after_an_upgrade() {
     cluster.await_shards(&[0, 1, 2], 6).await;
     throughout(3, "it stops there", || cluster.shards(0) == 6).await;
 }
+
+/// The survivor has missed the end of the copy, but not the map's record of the split.
+#[tokio::test(start_paused = true)]
+async fn partial_copy_needs_the_consent_to_a_loss() {
+    let mut cluster = Cluster::new(3).run().await;
+    for number in 0..48 {
+        cluster.write(0, &number.to_string(), &large_text()).await;
+    }
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    within(10, "the copy begins", || cluster.stage(2, 1).is_some()).await;
+    cluster.network.isolate(&[2]);
+    cluster.await_shards(&[0, 1], 2).await;
+    let recorded = cluster.node(0).map().expect("a member");
+    cluster.crash(&[0, 1]);
+    cluster.node(2).tamper_map(|map| *map = recorded);
+    let refusal = AdminError::WouldStartEmpty(vec![ShardId(1)]);
+    assert_eq!(cluster.recover(2, &[0, 1]).await, Err(refusal));
+}

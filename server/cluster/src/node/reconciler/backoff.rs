@@ -30,6 +30,15 @@ struct Attempts {
     last_at: Instant,
     /// The last time at which another node was seen to lead, or none.
     unled_at: Instant,
+    /// Whether the node has been seen to lead.
+    has_led: bool,
+}
+
+impl Attempts {
+    /// Whether the only attempt has worked. A crash or an operator may have ended that leadership.
+    fn is_forgiven(&self) -> bool {
+        self.has_led && self.first_at == self.last_at
+    }
 }
 
 impl Backoff {
@@ -46,6 +55,7 @@ impl Backoff {
             first_at: earlier.map_or(now, |it| it.first_at),
             last_at: now,
             unled_at: now,
+            has_led: false,
         });
     }
 
@@ -57,17 +67,20 @@ impl Backoff {
         now: Instant,
     ) -> Option<Transfer> {
         self.0.take_if(|attempts| {
-            if leader != Some(attempts.to) {
+            if leader == Some(attempts.to) {
+                attempts.has_led = true;
+            } else {
                 attempts.unled_at = now;
             }
             !should_lead(attempts.to) || now >= attempts.unled_at + LASTS_AFTER
         });
-        self.0.map(|attempts| Transfer {
+        let attempts = self.0?;
+        let has_failed = attempts.unled_at >= attempts.first_at + FAILS_AFTER;
+        let pause = PAUSE_MAX.min(PAUSE_MIN + (attempts.last_at - attempts.first_at));
+        Some(Transfer {
             to: attempts.to,
-            has_failed: attempts.unled_at >= attempts.first_at + FAILS_AFTER,
-            is_paused: now
-                < attempts.last_at
-                    + PAUSE_MAX.min(PAUSE_MIN + (attempts.last_at - attempts.first_at)),
+            has_failed: has_failed && !attempts.is_forgiven(),
+            is_paused: now < attempts.last_at + pause && !attempts.is_forgiven(),
         })
     }
 }
@@ -99,7 +112,8 @@ mod tests {
 
     #[test]
     fn pauses_double_until_a_transfer_lasts() {
-        assert_eq!(attempts(1)[..8], [0, 30, 90, 210, 450, 930, 1_530, 2_130]);
+        assert_eq!(attempts(0)[..8], [0, 30, 90, 210, 450, 930, 1_530, 2_130]);
+        assert_eq!(attempts(1)[..4], [0, 2, 34, 98]);
         assert_eq!(attempts(2)[..3], [0, 3, 6]);
     }
 

@@ -10,7 +10,8 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply},
     ids::GroupId,
     node::{
-        config::RecoveryMode, lifecycle::Lifecycle, names::group_list, replicas::groups::Groups,
+        Router, config::RecoveryMode, lifecycle::Lifecycle, names::group_list,
+        replicas::groups::Groups, resharding::is_undecided,
     },
     peer::Peers,
 };
@@ -23,6 +24,7 @@ pub(in crate::node) struct AutomaticRecovery {
     pub(in crate::node) groups: Arc<Groups>,
     pub(in crate::node) peers: Arc<Peers>,
     pub(in crate::node) lifecycle: Arc<Lifecycle>,
+    pub(in crate::node) router: Router,
     pub(in crate::node) mode: RecoveryMode,
 }
 
@@ -58,6 +60,12 @@ impl AutomaticRecovery {
             let Some((epoch, survivor)) = planned else {
                 continue;
             };
+            let is_partial = summaries
+                .get(&survivor)
+                .is_some_and(|it| it.is_partial_copy);
+            if is_partial && !is_undecided(&self.groups, &self.router, shard).await {
+                continue;
+            }
             let epoch = epoch.max(self.groups.map(|map| map.earliest_recovery_epoch(shard)));
             let recover = MapCommand::Recover {
                 shard,

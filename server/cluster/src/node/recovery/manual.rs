@@ -23,9 +23,11 @@ use crate::{
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
+        Router,
         membership::{admin::Admin, admin_command::AdminCommand},
         peer_request::{self, PeerRequest},
         replicas::groups::Groups,
+        resharding::is_undecided,
     },
     peer::Peers,
 };
@@ -55,6 +57,7 @@ pub struct RecoveredGroup {
 /// Recovers every group that needs it: first the members group, then the shards.
 pub(in crate::node) async fn recover(
     admin: &Admin,
+    router: &Router,
     dead: &[String],
     may_start_empty: &[ShardId],
     deadline: Instant,
@@ -74,6 +77,7 @@ pub(in crate::node) async fn recover(
         groups,
         peers,
         admin,
+        router,
         dead: dead.collect::<Result<_, _>>()?,
         may_start_empty,
         deadline,
@@ -119,6 +123,7 @@ struct ManualRecovery<'a> {
     groups: &'a Groups,
     peers: &'a Peers,
     admin: &'a Admin,
+    router: &'a Router,
     /// Members that the operator has declared dead.
     dead: BTreeSet<NodeId>,
     /// Shards whose keys the operator gives up, if no replica is left.
@@ -249,7 +254,7 @@ impl ManualRecovery<'_> {
     ) -> Result<(), AdminError> {
         let map = self.groups.map(Clone::clone);
         let mut missing = Vec::new();
-        for shard in map.placed_shards() {
+        for shard in map.layout().shards() {
             let summaries = summaries_of_group(summaries, GroupId::of_shard(shard));
             if let Some(placement) = map.recoverable_placement(shard)
                 && find_survivors(placement, &summaries).lack_keys()
@@ -282,7 +287,8 @@ impl ManualRecovery<'_> {
             return Ok(());
         };
         self.check_all_accounted(&survivors, summaries)?;
-        if survivors.lack_keys() && !self.may_start_empty.contains(&shard) {
+        let loses_keys = survivors.lack_keys() && !self.is_undecided_child(shard).await;
+        if loses_keys && !self.may_start_empty.contains(&shard) {
             return Err(AdminError::WouldStartEmpty(vec![shard]));
         }
         if self.groups.map(|map| map.info(survivor).is_none()) {
@@ -300,12 +306,24 @@ impl ManualRecovery<'_> {
                 shard: Some(shard),
                 epoch,
                 survivor,
-                is_empty: survivors.lack_keys(),
+                is_empty: loses_keys,
             }),
             Err(AdminError::AlreadyRecovered) => {}
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Whether `shard` is a child whose parent still has all its keys. That parent may have been recovered just now.
+    async fn is_undecided_child(&self, shard: ShardId) -> bool {
+        let until = Instant::now() + RECORD_TIMEOUT;
+        while shard.0 >= self.groups.layout.get().count().get() && Instant::now() < until {
+            if is_undecided(self.groups, self.router, shard).await {
+                return true;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        false
     }
 
     fn check_all_accounted(

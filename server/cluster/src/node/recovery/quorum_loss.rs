@@ -46,7 +46,7 @@ pub(super) enum Survivors<'a> {
 }
 
 impl Survivors<'_> {
-    /// Whether a recovery would lose keys of any age, and not only the latest writes.
+    /// Whether the survivors lack keys of any age, and not only the latest writes.
     pub(super) fn lack_keys(&self) -> bool {
         match self {
             Self::Sufficient => false,
@@ -188,7 +188,7 @@ pub(super) fn plan_automatic_recovery(
 ) -> Option<(Epoch, NodeId)> {
     let survivors = find_survivors(placement, summaries);
     let is_allowed = match mode {
-        _ if survivors.lack_keys() => false,
+        _ if survivors == Survivors::NoData => false,
         _ if is_blocked_by_abstentions(&survivors, summaries) => true,
         _ if placement.epoch.is_inherited() => true,
         RecoveryMode::Manual => false,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use trandb_database::protocol::CLUSTER_EPOCHS;
-use trandb_engine::{Command, ShardId};
+use trandb_engine::{Command, ShardId, SplitCommand};
 
 use super::quorum_loss::ReplicaSummary;
 use crate::{
@@ -64,15 +64,26 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
         .collect()
 }
 
-/// Whether the replica of a child has the last page of its split, applied or in its log.
+/// Whether the replica of a child has the last page of its split, once it has applied its whole log.
 fn has_last_page(child: &RaftGroup<Replica>) -> bool {
-    let completes =
-        |command: &Command| matches!(command, Command::Split(step) if step.completes_child());
     // The log comes first: its commands may be applied meanwhile.
-    child
-        .unapplied_commands()
-        .any(|command| completes(command.unstamped()))
-        || child.read_with(|replica| replica.shard().share().is_some())
+    let log = child.unapplied_commands();
+    let (is_whole, is_unconfirmed) = child.read_with(|replica| {
+        let shard = replica.shard();
+        (shard.share().is_some(), shard.is_unconfirmed())
+    });
+    is_whole && !is_unconfirmed
+        || log.fold(is_whole, |is_whole, command| match command.unstamped() {
+            Command::Split(step) => step.completes_child() || is_whole && !begins_copy(step),
+            _ => is_whole,
+        })
+}
+
+fn begins_copy(step: &SplitCommand) -> bool {
+    match step {
+        SplitCommand::Partitioned(_, step) => begins_copy(step),
+        step => matches!(step, SplitCommand::Clear(_)),
+    }
 }
 
 /// Collects the summaries of all nodes that answer, this node included.
@@ -90,8 +101,6 @@ pub(super) async fn collect_summaries(
                 if replica.epoch < map.shard_origin(shard) {
                     *replica = ReplicaSummary::empty(replica.epoch);
                 }
-                // Before the split is decided, the parent has all keys.
-                replica.is_partial_copy &= shard.0 < map.shard_count().get();
             }
         }
     });

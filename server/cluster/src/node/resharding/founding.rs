@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use trandb_engine::ShardId;
 
-use super::{POLL_INTERVAL, Resharder};
+use super::{POLL_INTERVAL, Resharder, is_undecided, parents::learn_splits};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     group::{Group as _, ReplicaId},
@@ -45,7 +45,12 @@ impl Resharder {
             return;
         }
         let before @ (epoch, layout) = groups.layout.with_epoch();
-        let told = join_all(layout.shards().map(|shard| self.learn_splits(shard))).await;
+        let told = join_all(
+            layout
+                .shards()
+                .map(|shard| learn_splits(&self.router, shard)),
+        )
+        .await;
         if !told.contains(&false) && groups.layout.with_epoch() == before {
             // After an error the next round tries again.
             let settle = MapCommand::Settle(epoch, layout.count());
@@ -59,7 +64,7 @@ impl Resharder {
         let epoch = self.groups.map(ClusterMap::cluster_epoch);
         if let Some(child) = self.groups.map(ClusterMap::unsettled_child)
             && self.groups.members_group().is_leader()
-            && self.is_undecided(child).await
+            && is_undecided(&self.groups, &self.router, child).await
         {
             let absent = self.admin.absent_members().await.unwrap_or_default();
             let found = MapCommand::FoundChild(epoch, child, absent);

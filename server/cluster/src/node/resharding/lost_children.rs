@@ -4,11 +4,10 @@
 //! will ever retire it. The replica is kept while the cluster may still need it: the recovery may have lost only the
 //! map's record of the split, and not the parent's decision.
 
-use trandb_engine::{ShardId, Slot};
+use trandb_engine::ShardId;
 
-use super::Resharder;
+use super::{Resharder, is_undecided};
 use crate::{
-    cluster_map::ClusterMap,
     ids::GroupId,
     node::{
         names::group_list,
@@ -34,7 +33,9 @@ impl Resharder {
         }
         let mut deleted = Vec::new();
         for (child, slot) in outdated {
-            if !self.is_undecided(child).await || !self.reset_slot(child, slot).await {
+            if !is_undecided(groups, &self.router, child).await
+                || !self.reset_slot(child, slot).await
+            {
                 break;
             }
             deleted.push(GroupId::of_shard(child));
@@ -45,19 +46,6 @@ impl Resharder {
                 "a recovery has undone a split: deleted this node's replica of the new shard"
             );
         }
-    }
-
-    /// Whether the shard that has the keys of `child` confirms that it has not given them up, and no other shard
-    /// can prove otherwise.
-    pub(super) async fn is_undecided(&self, child: ShardId) -> bool {
-        let before @ (_, layout) = self.groups.layout.with_epoch();
-        let ancestor = layout.route_slot(Slot(child.0));
-        // The map of an evicted node may never settle.
-        let may_be_told = self.groups.map(ClusterMap::is_settling) && !self.groups.is_evicted();
-        ancestor != child
-            && !may_be_told
-            && self.learn_splits(ancestor).await
-            && self.groups.layout.with_epoch() == before
     }
 
     /// Deletes all traces of the child, so that a later split can found it again. Returns `false` if the map has

@@ -13,15 +13,18 @@
 
 mod founding;
 mod lost_children;
+mod parents;
 mod preconditions;
 mod split_run;
 mod upkeep;
+
+pub(super) use parents::is_undecided;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use trandb_database::task;
-use trandb_engine::{Command, LogTime, Query, Reply, ShardId, SplitCommand};
+use trandb_engine::{Command, Reply, SplitCommand};
 
 use super::{
     health::standstill::Standstill,
@@ -77,17 +80,6 @@ impl Resharder {
     /// Waits for the next round. Returns `false` if the node stops.
     async fn next_round(&self, interval: Duration) -> bool {
         self.admin.local_shards.lifecycle.next_round(interval).await
-    }
-
-    /// Learns of all splits that `shard` has decided. Returns `false` if its leader does not answer.
-    async fn learn_splits(&self, shard: ShardId) -> bool {
-        // Any response tells the splits. Every version of the protocol has this query.
-        let query = Query::Unresolved {
-            since: LogTime(0),
-            limit: 1,
-        };
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
-        self.router.query(shard, &query, deadline).await.is_ok()
     }
 
     /// Runs a step at a replica that leads. Returns `None` without a reply.

@@ -71,8 +71,12 @@ impl Resharder {
         let began = Instant::now();
         let deadline = began + COMMAND_TIMEOUT;
         if !is_confirmed {
-            // The shard may have been recovered since this round began.
-            if self.groups.map(ClusterMap::cluster_epoch) != epoch {
+            // The shard may have been recovered since this round began. Until the map has recorded a split, a recovery of
+            // the parent may undo it, and the child must take a new copy.
+            let is_final = |map: &ClusterMap| {
+                map.cluster_epoch() == epoch && shard.0 < map.shard_count().get()
+            };
+            if !self.groups.map(is_final) {
                 return false;
             }
             let confirm = SplitCommand::Confirm(share).partitioned(layout.partitioning());
