@@ -25,9 +25,9 @@ pub enum Operation {
     Kill(usize),
     /// Like [`Kill`](Self::Kill), with a planned shutdown.
     Stop(usize),
-    /// Starts a host that is down. A new or a removed one joins with an empty disk.
+    /// Starts the next host that is down. A new or a removed one joins with an empty disk.
     Start(usize),
-    /// Starts a node that was removed or recovered over, from one of the earlier copies of its disk.
+    /// Starts the next node that was removed or recovered over, from one of the earlier copies of its disk.
     Return(usize, usize),
     /// Empties the disk of a member, and starts it again.
     Rebuild(usize),
@@ -65,14 +65,14 @@ const KINDS: [(usize, Draw); 17] = [
     (4, |rng, host| Operation::Kill(host(rng))),
     (1, |rng, host| Operation::Stop(host(rng))),
     (3, |rng, host| Operation::Start(host(rng))),
-    (2, |rng, host| Operation::Return(host(rng), rng.usize(..8))),
-    (1, |rng, host| Operation::Rebuild(host(rng))),
+    (3, |rng, host| Operation::Return(host(rng), rng.usize(..8))),
+    (2, |rng, host| Operation::Rebuild(host(rng))),
     (2, |rng, host| Operation::Remove(host(rng))),
     (4, |rng, host| Operation::Recover(host(rng), host(rng))),
     (4, |rng, _| {
         Operation::Reshard(1 + usize::from(rng.u8(..4) == 0))
     }),
-    (1, |rng, _| {
+    (2, |rng, _| {
         Operation::SetReplicas(NonZeroU8::MIN.saturating_add(rng.u8(..5)))
     }),
     (1, |rng, host| Operation::SetLeaderZone(host(rng))),

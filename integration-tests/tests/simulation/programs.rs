@@ -49,7 +49,6 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
             "error request_timeout",
             "error host_not_allowed",
             "error unsupported_transfer_coding",
-            "error not_ready",
         ],
     ),
     (

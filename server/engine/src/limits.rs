@@ -7,11 +7,12 @@
 use std::cell::Cell;
 
 use trandb_common::limits::{
-    LOCK_QUEUE_BYTES_MAX, RETAINED_RESULT_BYTES_MAX, SESSION_KEYS_MAX, TRANSACTION_OPERATIONS_MAX,
-    VALUE_BYTES_MAX,
+    KEY_BYTES_MAX, LOCK_QUEUE_BYTES_MAX, RETAINED_RESULT_BYTES_MAX, SESSION_KEYS_MAX,
+    TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
 };
 
-use crate::transactions::range::PAGE_BYTES_MAX;
+/// The size that a result has beside its key and value, in bytes.
+pub(crate) const ITEM_BYTES: u64 = 64;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
@@ -45,7 +46,7 @@ limits! {
     /// The size of the results that are retained with an outcome.
     RetainedResultBytes = RETAINED_RESULT_BYTES_MAX as usize,
     /// The size of a page with values. It fits the largest key with the largest value.
-    PageBytes = PAGE_BYTES_MAX as usize,
+    PageBytes = VALUE_BYTES_MAX + KEY_BYTES_MAX + ITEM_BYTES as usize,
     /// The keys that a shard returns beyond twice its share of a page, so that small pages are full too.
     PageSlackKeys = 16,
     /// The largest value in the outline of a page.

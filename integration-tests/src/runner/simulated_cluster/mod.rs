@@ -20,6 +20,7 @@ mod adapt;
 mod failpoints;
 mod machine;
 mod operator;
+mod operator_state;
 mod process;
 mod recovery;
 mod simulation;

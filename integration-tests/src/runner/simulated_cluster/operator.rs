@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
 use trandb_cluster::{cluster_map::ClusterMap, ids::Epoch, node::Node};
 use trandb_simulation::{
     AdminAction, AtomicCommitment, Driver as _, find_membership_divergence, host_name,
 };
 use trandb_storage::disk::SimulatedDisk;
 
-use super::{machine::Machine, simulation::Simulation, state::ClusterState};
+use super::{machine::Machine, simulation::Simulation};
 use crate::{
-    programs::{Ledger, Stage},
+    programs::Stage,
     runner::wall_clock,
-    scenario::{ClusterPlan, Deployment, Operation},
+    scenario::{Deployment, Operation},
 };
 
 /// The time in which a cluster without faults must become whole.
@@ -27,41 +26,6 @@ const STEP_STORED_MS: u64 = 2_000;
 
 /// The time in which lazy disks sync a write.
 const SYNCED_MS: u64 = 2_500;
-
-/// The state of the operator.
-pub(super) struct Operator {
-    pub(super) stage: watch::Sender<Stage>,
-    pub(super) ledger: Ledger,
-    /// Whether the operations have begun and not ended.
-    pub(super) is_at_work: bool,
-    /// Whether the present operation must meet no new fault.
-    pub(super) needs_calm: bool,
-    /// The latest epoch of the cluster.
-    pub(super) epoch: Epoch,
-    /// The end of the last loss.
-    lost_at: Duration,
-}
-
-impl Operator {
-    /// Also sets up the machines, if the plan has a deployment.
-    pub(super) fn new(plan: &ClusterPlan, cluster: &mut ClusterState) -> Self {
-        if let Some(deployment) = &plan.deployment {
-            for host in 1..=plan.hosts {
-                cluster.machine(host).is_founder = host <= plan.initial_hosts;
-                cluster.machine(host).epoch = Epoch::FIRST;
-            }
-            cluster.machine(1).is_single_server = deployment.begins_alone;
-        }
-        Self {
-            stage: watch::Sender::new(Stage::Stable),
-            ledger: Ledger::default(),
-            is_at_work: false,
-            needs_calm: false,
-            epoch: Epoch::FIRST,
-            lost_at: Duration::ZERO,
-        }
-    }
-}
 
 impl Simulation<'_> {
     /// Carries out all operations, and then brings all nodes back.
@@ -141,7 +105,10 @@ impl Simulation<'_> {
                 true
             }
             Operation::Stop(host) if keeps_majority(host) => self.shut_down(host).map(|()| true)?,
-            Operation::Start(host) if !running.contains(&host) => {
+            Operation::Start(host) => {
+                let Some(host) = self.next_host(host, |host| !running.contains(&host)) else {
+                    return Ok(false);
+                };
                 if self.cluster.lock().machine(host).has_exited {
                     self.cluster.lock().machine(host).empty_disk();
                 }
@@ -187,6 +154,13 @@ impl Simulation<'_> {
             }
             _ => false,
         })
+    }
+
+    /// The first host from `first` on that is fit for an operation.
+    pub(super) fn next_host(&self, first: usize, is_fit: impl Fn(usize) -> bool) -> Option<usize> {
+        (first..=self.context.plan.hosts)
+            .chain(1..first)
+            .find(|host| is_fit(*host))
     }
 
     /// Sends a request to a running member. It may fail.

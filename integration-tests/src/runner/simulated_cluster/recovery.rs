@@ -197,14 +197,15 @@ impl Simulation<'_> {
 
     /// Starts a node from an earlier copy of its disk, if no group depends on its present disk.
     pub(super) fn return_from_copy(&mut self, host: usize, copy: usize) -> Result<bool, String> {
-        {
+        let may_return = |host| {
             let mut cluster = self.cluster.lock();
             let machine = cluster.machine(host);
-            if !(machine.has_exited || machine.is_recovered_over) || machine.copies.is_empty() {
-                return Ok(false);
-            }
-            machine.restore_disk(copy);
-        }
+            (machine.has_exited || machine.is_recovered_over) && !machine.copies.is_empty()
+        };
+        let Some(host) = self.next_host(host, may_return) else {
+            return Ok(false);
+        };
+        self.cluster.lock().machine(host).restore_disk(copy);
         self.invariants.expect_earlier_disk();
         self.start_among_others(&[host]).map(|()| true)
     }

@@ -23,7 +23,7 @@ use trandb_simulation::{
 
 use super::{
     failpoints::reach_split_stages,
-    operator::Operator,
+    operator_state::Operator,
     process::{self, ProcessBackend, RunContext, endpoint},
     state::{PausedCoordinator, Resume, SharedCluster},
 };

@@ -11,7 +11,8 @@ use trandb_common::predicate::Predicates;
 
 use crate::{
     FailedPredicate, Failure, ShardId, TransactionId, VersionedValue,
-    transactions::range::{ITEM_BYTES, RangePart, RangeSum, row_bytes},
+    limits::ITEM_BYTES,
+    transactions::range::{RangePart, RangeSum, row_bytes},
 };
 
 /// The addition to a `Prepare`, a `Commit`, an `Enqueue` or a `Resolve`.

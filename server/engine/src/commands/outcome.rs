@@ -6,9 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    FailedCheck, FailedPredicate, Limit, MutationError, Slot, transactions::range::ITEM_BYTES,
-};
+use crate::{FailedCheck, FailedPredicate, Limit, MutationError, Slot, limits::ITEM_BYTES};
 
 /// The records for which a node has memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -53,9 +53,6 @@ impl Shard {
             .filter(|entry| !self.has_expired(*entry, now))
             .count();
         let next = entries.next().map(Entry::to_key);
-        if next.is_some() {
-            Limit::CountPartEntries.note_reached();
-        }
         (count as u64, next)
     }
 

@@ -15,18 +15,12 @@ use std::{cmp::Ordering, collections::BTreeMap, num::NonZeroU16};
 use serde::{Deserialize, Serialize};
 use trandb_common::{
     Key, KeyRange, RangeVersion, Ttl, Version,
-    limits::{KEY_BYTES_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+    limits::RANGE_KEYS_MAX,
     predicate::{Predicates, RangeRead, RangeTest},
 };
 use twox_hash::XxHash3_128;
 
-use crate::{FailedPredicate, Limit, VersionedValue};
-
-/// The size that a result has beside its key and value, in bytes.
-pub(crate) const ITEM_BYTES: u64 = 64;
-
-/// The size of the largest page, in bytes. Any one entry fits.
-pub(crate) const PAGE_BYTES_MAX: u64 = (VALUE_BYTES_MAX + KEY_BYTES_MAX) as u64 + ITEM_BYTES;
+use crate::{FailedPredicate, Limit, VersionedValue, limits::ITEM_BYTES};
 
 /// The figures of a range, in one shard or several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

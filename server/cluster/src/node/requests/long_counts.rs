@@ -54,6 +54,7 @@ async fn read_in_parts(
         if let Some(reply) = part.ok_or(RouteError::NotLeader(None))? {
             return Ok(ShardResponse::Query(reply));
         }
+        Limit::CountPartEntries.note_reached();
         yield_now().await;
     }
 }

@@ -1,0 +1,47 @@
+//! What the operator of a deployment remembers.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use trandb_cluster::ids::Epoch;
+
+use super::state::ClusterState;
+use crate::{
+    programs::{Ledger, Stage},
+    scenario::ClusterPlan,
+};
+
+/// The state of the operator.
+pub(super) struct Operator {
+    pub(super) stage: watch::Sender<Stage>,
+    pub(super) ledger: Ledger,
+    /// Whether the operations have begun and not ended.
+    pub(super) is_at_work: bool,
+    /// Whether the present operation must meet no new fault.
+    pub(super) needs_calm: bool,
+    /// The latest epoch of the cluster.
+    pub(super) epoch: Epoch,
+    /// The end of the last loss.
+    pub(super) lost_at: Duration,
+}
+
+impl Operator {
+    /// Also sets up the machines, if the plan has a deployment.
+    pub(super) fn new(plan: &ClusterPlan, cluster: &mut ClusterState) -> Self {
+        if let Some(deployment) = &plan.deployment {
+            for host in 1..=plan.hosts {
+                cluster.machine(host).is_founder = host <= plan.initial_hosts;
+                cluster.machine(host).epoch = Epoch::FIRST;
+            }
+            cluster.machine(1).is_single_server = deployment.begins_alone;
+        }
+        Self {
+            stage: watch::Sender::new(Stage::Stable),
+            ledger: Ledger::default(),
+            is_at_work: false,
+            needs_calm: false,
+            epoch: Epoch::FIRST,
+            lost_at: Duration::ZERO,
+        }
+    }
+}
