@@ -11,7 +11,7 @@ use trandb_model::{
 };
 
 use super::Clock;
-use crate::scenario::{Operation, Scenario, Setup};
+use crate::scenario::{ClusterPlan, Operation, Scenario, Setup};
 
 /// The manual allows about a second for a leader without a majority. Slow links add to that.
 const AGE_ERROR: Duration = Duration::from_millis(2_500);
@@ -71,7 +71,7 @@ fn tolerance(scenario: &Scenario, is_cluster: bool, clock: Clock) -> Tolerance {
     let has_drift = scenario
         .cluster_plan
         .as_ref()
-        .is_some_and(|plan| plan.has_drift());
+        .is_some_and(ClusterPlan::has_drift);
     let (early_ms, late_ms) = match (clock, is_cluster) {
         (Clock::Simulated, false) => (3, 3),
         // A clock may be a quarter too fast, and the longest time to live that ends in a run is a minute.

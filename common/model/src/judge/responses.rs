@@ -197,21 +197,8 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
             Reply::Count(_, false),
         ) => ensure(may_be_inconsistent, "a count is not of one moment"),
         (Call::Write(transaction) | Call::Commit(transaction), Reply::Committed(committed)) => {
-            let copies = history
-                .records
-                .iter()
-                .filter(|other| other.request.call == *call);
-            let may_omit = match transaction.id {
-                Some(_) if !environment.has_faults && copies.count() == 1 => false,
-                Some(_) => {
-                    environment.has_large_results
-                        || environment.retains_few_results
-                        || environment.has_small_budgets
-                }
-                None => environment.has_faults,
-            };
             ensure(
-                may_omit || !committed.are_results_omitted,
+                may_omit_results(call, history) || !committed.are_results_omitted,
                 "small results were omitted",
             )?;
             ensure(
@@ -247,6 +234,24 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
             "a request that must be refused has succeeded",
         ),
         _ => Ok(()),
+    }
+}
+
+/// Whether the response to a committed call may lack its results.
+fn may_omit_results(call: &Call, history: &History) -> bool {
+    let environment = &history.environment;
+    let copies = history
+        .records
+        .iter()
+        .filter(|other| other.request.call == *call);
+    match call.id() {
+        Some(_) if !environment.has_faults && copies.count() == 1 => false,
+        Some(_) => {
+            environment.has_large_results
+                || environment.retains_few_results
+                || environment.has_small_budgets
+        }
+        None => environment.has_faults,
     }
 }
 

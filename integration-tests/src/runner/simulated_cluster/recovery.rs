@@ -74,7 +74,9 @@ impl Simulation<'_> {
                     .for_each(|(it, machine)| machine.is_recovered_over = *it != host);
             }
         } else {
-            victims.iter().for_each(|victim| self.hosts.start(*victim));
+            for victim in victims {
+                self.hosts.start(victim);
+            }
         }
         self.end_loss();
         Ok(can_recover)
@@ -217,7 +219,9 @@ impl Simulation<'_> {
         };
         let (outdated, others): (Vec<usize>, Vec<usize>) =
             hosts.iter().copied().partition(is_outdated);
-        others.into_iter().for_each(|host| self.hosts.start(host));
+        for host in others {
+            self.hosts.start(host);
+        }
         self.advance()?;
         if outdated.is_empty() {
             return Ok(());
@@ -244,7 +248,9 @@ impl Simulation<'_> {
         let members_epoch = self
             .newest_map()
             .map_or(Epoch::FIRST, |map| map.revision().0);
-        hosts.iter().for_each(|host| self.hosts.start(*host));
+        for host in hosts {
+            self.hosts.start(*host);
+        }
         self.advance()?;
         self.run_until(
             self.now() + WHOLE_WITHIN,

@@ -124,9 +124,8 @@ async fn handle_peer_request(
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
         PeerRequest::ReplicaSummariesWithCopies => {
             let summaries = replica_summaries(groups).into_iter();
-            encode(&Vec::from_iter(
-                summaries.map(|it| (it.is_partial_copy, it)),
-            ))
+            let pairs: Vec<_> = summaries.map(|it| (it.is_partial_copy, it)).collect();
+            encode(&pairs)
         }
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),

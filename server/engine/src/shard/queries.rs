@@ -204,11 +204,9 @@ impl Shard {
             Query::Linked { after, attempts } => {
                 let log = log.filter(|log| log.after(*after).is_some())?;
                 let records = attempts.iter().map(|attempt| log.linked(*attempt).cloned());
-                QueryReply::Linked(fill_page(
-                    records,
-                    Limit::ChangePageBytes.get() as u64,
-                    |record| record.as_ref().map_or(0, ChangeRecord::bytes),
-                ))
+                let bytes = |it: &Option<ChangeRecord>| it.as_ref().map_or(0, ChangeRecord::bytes);
+                let page_bytes = Limit::ChangePageBytes.get() as u64;
+                QueryReply::Linked(fill_page(records, page_bytes, bytes))
             }
             Query::Unchanged { after, range, last } => {
                 let is_selected = |key: &Key| {
