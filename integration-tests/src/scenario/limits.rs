@@ -12,6 +12,13 @@ use crate::counts::Tally;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SmallLimits(pub BTreeMap<Limit, usize>);
 
+/// The limits that only rare calls reach. A scenario that lowers any limit lowers these too.
+const OF_RARE_CALLS: [Limit; 3] = [
+    Limit::CountPartEntries,
+    Limit::FirstPresentKeys,
+    Limit::SplitPageBytes,
+];
+
 /// The values at which the few keys of a program reach a limit.
 fn small_values(limit: Limit) -> RangeInclusive<usize> {
     match limit {
@@ -23,13 +30,14 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         // So do all failed checks of a transaction.
         Limit::RetainedResultBytes => 900..=1_000,
         Limit::DeliveryBytes | Limit::CatchUpBytes => 1..=400,
-        Limit::ChangePageBytes | Limit::TopicBytes | Limit::SplitPageBytes => 300..=2_000,
+        Limit::ChangePageBytes | Limit::TopicBytes => 300..=2_000,
+        Limit::SplitPageBytes => 100..=400,
         Limit::DiskChunkBytes | Limit::BatchBytes => 100..=1_000,
         Limit::AppendBytes | Limit::LockQueueBytes => 2_000..=6_000,
         Limit::SplitStepEntries | Limit::Proposals => 2..=8,
+        Limit::CountPartEntries | Limit::FirstPresentKeys => 1..=1,
         Limit::SessionKeys
         | Limit::PageSlackKeys
-        | Limit::CountPartEntries
         | Limit::RetimedKeys
         | Limit::DueKeys
         | Limit::FirstSweepKeys
@@ -44,7 +52,6 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         | Limit::PublishedRecords
         | Limit::FilterTopics
         | Limit::FullEventChanges
-        | Limit::FirstPresentKeys
         | Limit::ApplyBatch => 1..=3,
     }
 }
@@ -54,6 +61,7 @@ impl SmallLimits {
     pub const OF_CLUSTERS: &[Limit] = &[
         Limit::CountPartEntries,
         Limit::GateWaiters,
+        Limit::PendingForgets,
         Limit::SplitStepEntries,
         Limit::SplitPageBytes,
         Limit::AppendBytes,
@@ -67,7 +75,8 @@ impl SmallLimits {
         let quarters = rng.u8(..4);
         let lower = |limit: &Limit| {
             let value = rng.usize(small_values(*limit));
-            (rng.u8(..4) < quarters).then_some((*limit, value))
+            let is_rare = quarters > 0 && OF_RARE_CALLS.contains(limit);
+            (rng.u8(..4) < quarters || is_rare).then_some((*limit, value))
         };
         Self(Limit::ALL.iter().filter_map(lower).collect())
     }
