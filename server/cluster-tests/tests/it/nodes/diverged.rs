@@ -64,7 +64,7 @@ async fn both_sides_of_a_broken_network_keep_their_writes() {
     assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
 }
 
-/// The old nodes elect a leader of the members group, and reach the survivor before they have fetched its map.
+/// The dead nodes start first, and elect a leader of the members group. All replicas of the shard abstain.
 #[tokio::test(start_paused = true)]
 async fn dead_nodes_begin_no_recovery_of_their_own() {
     for delay_ms in [0, 250, 500, 750] {
