@@ -122,20 +122,16 @@ impl<'a> Share<'a> {
         );
         let usual = control.duration / u32::try_from(control.seeds.len())?.max(1);
         let timeout = TIMEOUT_MIN.max(TIMEOUT_FACTOR * usual);
-        parallel::for_each(jobs, &control.seeds, |seed: &u64| {
-            let seeds = Seeds {
-                first: Some(*seed),
-                count: None,
-            };
+        parallel::for_each(jobs, &control.seeds, |seed: &String| {
             let run = |bugs: &[&str]| {
                 let names = bugs.join(",");
                 Run {
                     test,
                     bug: Some(&names),
-                    seeds,
+                    seeds: Seeds::GATE,
                     timeout,
                 }
-                .observe(binaries)
+                .observe_only(Some(seed), binaries)
                 .result
             };
             let mut is_slow = None;

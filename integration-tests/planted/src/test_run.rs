@@ -105,11 +105,16 @@ pub(crate) struct Observation {
     /// The names of the sites that the test or its child processes have reached.
     pub(crate) reached: BTreeSet<String>,
     /// The seeds that the test has announced.
-    pub(crate) seeds: Vec<u64>,
+    pub(crate) seeds: Vec<String>,
 }
 
 impl Run<'_> {
     pub(crate) fn observe(self, binaries: &Binaries) -> Observation {
+        self.observe_only(None, binaries)
+    }
+
+    /// Runs only `seed`, if there is one. It has the form in which the test has announced it.
+    pub(crate) fn observe_only(self, seed: Option<&str>, binaries: &Binaries) -> Observation {
         let began = Instant::now();
         let unusable = |error: anyhow::Error| {
             (
@@ -118,7 +123,7 @@ impl Run<'_> {
                 Vec::new(),
             )
         };
-        let (result, reached, seeds) = self.execute(binaries).unwrap_or_else(unusable);
+        let (result, reached, seeds) = self.execute(seed, binaries).unwrap_or_else(unusable);
         Observation {
             result,
             duration: began.elapsed(),
@@ -129,8 +134,9 @@ impl Run<'_> {
 
     fn execute(
         self,
+        seed: Option<&str>,
         binaries: &Binaries,
-    ) -> anyhow::Result<(TestResult, BTreeSet<String>, Vec<u64>)> {
+    ) -> anyhow::Result<(TestResult, BTreeSet<String>, Vec<String>)> {
         let binary = binaries.of(self.test).context("has no test binary")?;
         // Also takes the files that a killed test leaves behind.
         let folder = tempfile::tempdir()?;
@@ -138,6 +144,7 @@ impl Run<'_> {
         File::create(&reached)?;
         let mut command = self.command(binary);
         command
+            .envs(seed.map(|seed| ("TRANDB_SEED", seed)))
             .env("PLANTED_REACHED", &reached)
             .env("TMPDIR", folder.path());
         redirect_output(&mut command, &log)?;
@@ -152,7 +159,7 @@ impl Run<'_> {
         let output = read_end(&log)?;
         let seeds = output
             .lines()
-            .filter_map(|line| line.rsplit_once(": seed ")?.1.parse().ok());
+            .filter_map(|line| Some(line.rsplit_once(": seed ")?.1.to_owned()));
         Ok((
             classify(status, self.timeout, &output),
             reached,
