@@ -97,6 +97,7 @@
 mod balancer;
 mod builder;
 mod bulk;
+mod claims;
 mod client;
 mod clock;
 mod delete_if_exists;
@@ -148,6 +149,8 @@ pub use retry::RetryPolicy;
 pub use session::Session;
 pub use snapshot::Snapshot;
 pub use stale::{Stale, StaleList, StaleReader};
+/// The claims by which a mirror or a restore excludes other writers.
+pub use trandb_common::claim;
 /// The conditions and ranges that [`Client::commit_with`] takes.
 pub use trandb_common::predicate;
 /// The types returned by [`Client::cluster`].

@@ -91,8 +91,8 @@ pub enum ErrorCode {
     UnsupportedTransferCoding,
     /// The request has no valid token.
     Unauthorized,
-    /// The token lacks the right, the connection lacks TLS or a certificate, or a foreign web page sent
-    /// the request.
+    /// The token lacks the right, the connection lacks TLS or a certificate, a foreign web page sent the
+    /// request, or a [claim](crate::claim) excludes the write.
     Forbidden,
     /// 422: an addition or a maximum found a value that is not a decimal integer.
     NotAnInteger,

@@ -7,6 +7,7 @@
 //!
 //! The crate depends on no other crate of TranDB and on no async runtime.
 
+pub mod claim;
 #[cfg(feature = "export")]
 pub mod export;
 pub mod limits;

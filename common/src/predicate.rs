@@ -1,14 +1,16 @@
 //! The operations of a transaction that go beyond the versions of single keys: conditions on values, ranges,
-//! and sessions.
+//! sessions and claims.
 //!
 //! A request mixes them with [`TransactionOps`] in its three lists. Each has its index in that list as `at`.
 //!
 //! A write under a session adds [implied](KeyCondition::is_implied) conditions, which have no place among the checks.
+//! So does a [claim](Predicates::set_claim).
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     InvalidTransaction, Key, KeyRange, RangeVersion, SessionId, TransactionOps, Value,
+    claim::{Claim, ClaimAction},
     limits::{
         RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_RANGES_MAX,
     },
@@ -18,6 +20,9 @@ use crate::{
 
 /// The `at` of a condition that the first write implies. It follows the index of every check.
 const FIRST_IMPLIED: usize = 1 << 20;
+
+/// The `at` of the condition and of the range that a claim implies. It follows that of every other condition.
+const CLAIM_AT: usize = 1 << 30;
 
 /// The conditions and ranges of a transaction. Each list ascends by `at`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,6 +68,9 @@ pub enum ValueTest {
     /// no single key. Only the server uses it, to delete the keys of a session that has ended.
     #[doc(hidden)]
     OnlyKeysOf(SessionId),
+    /// The transaction takes, uses or ends the claim. This concerns no single key: see [`Predicates::claim`].
+    #[doc(hidden)]
+    Claim(Box<Claim>, ClaimAction),
 }
 
 /// A check of a range.
@@ -124,10 +132,10 @@ impl KeyCondition {
 
     /// The key that the shards lock and test for the condition, if it concerns one.
     pub fn tested_key(&self) -> Option<&Key> {
-        (!matches!(self.test, ValueTest::OnlyKeysOf(_))).then_some(&self.key)
+        (!matches!(self.test, ValueTest::OnlyKeysOf(_) | ValueTest::Claim(..))).then_some(&self.key)
     }
 
-    /// Whether a write under a session has added the condition.
+    /// Whether a write under a session, or a claim, has added the condition.
     pub fn is_implied(&self) -> bool {
         self.at >= FIRST_IMPLIED
     }
@@ -152,7 +160,7 @@ impl ValueTest {
                 .map_or(Some(0), parse_integer)
                 .is_some_and(|number| (*least..=*most).contains(&number)),
             Self::SessionAlive(_) | Self::JoinsSession(_) => false,
-            Self::OnlyKeysOf(_) => true,
+            Self::OnlyKeysOf(_) | Self::Claim(..) => true,
         }
     }
 
@@ -174,6 +182,11 @@ impl RangeCheck {
     /// Creates the check at the index `at`.
     pub fn new(at: usize, range: KeyRange, test: RangeTest) -> Self {
         Self { at, range, test }
+    }
+
+    /// Whether a claim has added the check, to lock its prefix.
+    pub fn is_implied(&self) -> bool {
+        self.at == CLAIM_AT
     }
 }
 
@@ -205,6 +218,11 @@ impl RangeDelete {
     pub fn new(at: usize, range: KeyRange) -> Self {
         Self { at, range }
     }
+}
+
+/// The key that stands in where a transaction names none.
+fn placeholder_key() -> Key {
+    Key::new("*").expect("a valid key")
 }
 
 impl Predicates {
@@ -243,6 +261,37 @@ impl Predicates {
         self.conditions.push(KeyCondition::new(at + 1, key, joins));
     }
 
+    /// Lets the transaction take, use or end `claim`. Call it once, after all checks and sessions are added.
+    ///
+    /// A transaction that takes or ends a claim locks its prefix in all shards, by a check that always holds.
+    pub fn set_claim(&mut self, claim: Claim, action: ClaimAction) {
+        if action != ClaimAction::Use {
+            let (range, holds) = (
+                KeyRange::prefix(&*claim.prefix),
+                RangeTest::CountAtMost(u64::MAX),
+            );
+            self.range_checks
+                .push(RangeCheck::new(CLAIM_AT, range, holds));
+        }
+        let test = ValueTest::Claim(Box::new(claim), action);
+        self.conditions
+            .push(KeyCondition::new(CLAIM_AT, placeholder_key(), test));
+    }
+
+    /// The claim of the transaction, and what it does with it.
+    pub fn claim(&self) -> Option<(&Claim, ClaimAction)> {
+        match &self.conditions.last()?.test {
+            ValueTest::Claim(claim, action) => Some((claim, *action)),
+            _ => None,
+        }
+    }
+
+    /// Whether the transaction takes or ends a claim.
+    pub fn changes_claim(&self) -> bool {
+        self.claim()
+            .is_some_and(|(_, action)| action != ClaimAction::Use)
+    }
+
     /// The keys that are written under a session.
     pub fn joins(&self) -> impl Iterator<Item = (&Key, SessionId)> + Clone {
         self.conditions.iter().filter_map(|one| match one.test {
@@ -276,6 +325,7 @@ impl Predicates {
     pub fn bytes(&self) -> usize {
         let condition_bytes = |condition: &KeyCondition| match &condition.test {
             ValueTest::Equals(value) => condition.key.as_bytes().len() + value.len(),
+            ValueTest::Claim(claim, _) => claim.prefix.len(),
             _ => condition.key.as_bytes().len(),
         };
         let conditions = self.conditions.iter().map(condition_bytes);
@@ -314,7 +364,7 @@ impl Predicates {
         let key = condition.map(|condition| &condition.key);
         let key = key.or(operations.home()).cloned();
         key.or_else(|| Key::new(&self.ranges().next()?.prefix).ok())
-            .unwrap_or_else(|| Key::new("*").expect("a valid key"))
+            .unwrap_or_else(placeholder_key)
     }
 
     /// Validates a transaction of these predicates and `operations`, as [`TransactionOps::validate`] does. A key in
@@ -336,7 +386,8 @@ impl Predicates {
             return Ok(());
         }
         let implied = self.conditions.iter().filter(|one| one.is_implied());
-        let actual = self.len() - implied.count() + operations.len();
+        let actual =
+            self.len() - implied.count() - usize::from(self.changes_claim()) + operations.len();
         if actual > TRANSACTION_OPERATIONS_MAX {
             return Err(InvalidTransaction::TooManyOperations { actual });
         }
@@ -354,7 +405,8 @@ impl Predicates {
             let at = Place { list, index };
             Err(InvalidTransaction::Malformed { at, what })
         };
-        let mut places = (self.range_checks.iter().map(|one| (List::Checks, one.at)))
+        let checks = self.range_checks.iter().filter(|one| !one.is_implied());
+        let mut places = (checks.map(|one| (List::Checks, one.at)))
             .chain(self.range_reads.iter().map(|one| (List::Reads, one.at)))
             .chain(self.range_deletes.iter().map(|one| (List::Writes, one.at)));
         if let Some(excess) = places.nth(TRANSACTION_RANGES_MAX) {

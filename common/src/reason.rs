@@ -30,6 +30,12 @@ pub enum Reason {
     TooStale,
     /// `shard_unavailable`: the node has no replica for a stale read, and knows no leader.
     NoReplica,
+    /// `forbidden`: a mirror or a restore has [claimed](crate::claim) the key.
+    Claimed,
+    /// `forbidden`: the transaction's claim has ended, or never existed.
+    ClaimEnded,
+    /// `forbidden`: the database has too many claims.
+    TooManyClaims,
 }
 
 impl Reason {
@@ -47,6 +53,9 @@ impl Reason {
         Self::SessionRequired,
         Self::TooStale,
         Self::NoReplica,
+        Self::Claimed,
+        Self::ClaimEnded,
+        Self::TooManyClaims,
     ];
 
     /// The stable name, in snake case.
@@ -64,6 +73,9 @@ impl Reason {
             Self::SessionRequired => "session_required",
             Self::TooStale => "too_stale",
             Self::NoReplica => "no_replica",
+            Self::Claimed => "claimed",
+            Self::ClaimEnded => "claim_ended",
+            Self::TooManyClaims => "too_many_claims",
         }
     }
 

@@ -1,7 +1,7 @@
 //! The errors of all requests but transactions.
 
 use trandb_common::Version;
-use trandb_engine::{MutationError, ViewError};
+use trandb_engine::{ClaimRefusal, MutationError, ViewError};
 
 use crate::shards::ShardError;
 
@@ -23,6 +23,8 @@ pub enum Error {
     PreconditionFailed(Option<Version>),
     /// The write does not apply to the key's value.
     Inapplicable(MutationError),
+    /// A claim covers the key.
+    Claim(ClaimRefusal),
     /// The cluster's protocol lacks the operation.
     ProtocolTooOld,
     /// No replica of the key's shard could serve the request in time.
@@ -41,6 +43,8 @@ pub enum Error {
     NoFolders,
     /// The cluster's protocol cannot list snapshots and sessions yet.
     NoListOfHolders,
+    /// The cluster's protocol has no claims yet.
+    NoClaims,
     /// A snapshot cannot be read.
     Snapshot(ViewError),
     /// Too many snapshots are open, or wait for their lock round.

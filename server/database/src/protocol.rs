@@ -20,7 +20,7 @@
 //! | 10 | commands that wait at a gate; a leader's reads see all that its followers have applied; a moving shard has its packed size; change logs filter their pages |
 //! | 11 | another number of replicas; full change logs; splits of shards |
 //! | 12 | held times to live; locks of snapshots that keep their age; queries for the skipped time, for due keys that a lock keeps, and for listings with the times of sessions; a budget for outcomes of each node; notes of outcomes; outlines of pages; snapshots that are extended; lists of snapshots and sessions; reports of obstacles; children on nodes that respond; puts that keep the expiry; listings with folders; deletions of sessions without checks; larger sessions; replicas that ask to be replaced; partitions; a zone for leaders; usage reports |
-//! | 13 | the cluster's epoch in forwarded requests and in records of splits; children that begin in a later epoch after a recovery |
+//! | 13 | the cluster's epoch in forwarded requests and in records of splits; children that begin in a later epoch after a recovery; claims |
 
 use std::fmt;
 
@@ -153,6 +153,9 @@ pub const USAGE_REPORTS: ProtocolVersion = ProtocolVersion(12);
 /// The first version in which nodes refuse the requests and splits of another epoch of the cluster.
 pub const CLUSTER_EPOCHS: ProtocolVersion = ProtocolVersion(13);
 
+/// The first version with claims.
+pub const CLAIMS: ProtocolVersion = ProtocolVersion(13);
+
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
     oldest: ProtocolVersion(1),
@@ -181,7 +184,9 @@ pub fn operations_added_in(operations: &TransactionOps) -> Option<ProtocolVersio
 
 /// The version of the protocol that the conditions and ranges of a command need.
 pub fn extension_added_in(extension: &Extension) -> ProtocolVersion {
-    if extension.predicates.only_keys_of().is_some() {
+    if extension.predicates.claim().is_some() {
+        CLAIMS
+    } else if extension.predicates.only_keys_of().is_some() {
         LIMITED_DELETIONS
     } else if extension.predicates.has_sessions() {
         SESSIONS

@@ -80,6 +80,7 @@
 //! - **I22** Each key, session and outcome has one shard at a time. A child has all that its parent had of its share
 //!   when the parent decided the split, and the parent changes none of it from then on.
 //! - **I23** Every copy of a transaction that finds its outcome gets the same one, with the same reason for a failure.
+//! - **I24** While a claim exists, only transactions under that claim write its keys. None of them commits after its end.
 //! - A plain write whose reply is not [`Reply::Written`], [`Reply::Updated`] or [`Reply::Deleted`] had no effect.
 //!
 //! [versions]: trandb_common::Version
@@ -99,6 +100,7 @@ pub use changes::{
     change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord},
 };
 pub use commands::{
+    claim_refusal::ClaimRefusal,
     command::{
         Backup, BackupStep, Batch, Command, Commit, Finalize, FinalizedPart, Forget, Prepare,
         Resolve, ResolveScope, TimedWrite,

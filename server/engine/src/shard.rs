@@ -11,7 +11,8 @@
 //! decides. `predicates` evaluates conditions and ranges for both. `mutations` has the other
 //! kinds of writes and expiry, `changes` the change log, `memory` the estimates
 //! of memory, `time` log time and steady time. `views` and `sessions` serve the snapshots and sessions of clients.
-//! `split`, `split_copy` and `split_guard` give half of the keys to another shard.
+//! `split`, `split_copy` and `split_guard` give half of the keys to another shard. `claims` keeps clients from
+//! writing the keys of a mirror or a restore.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -22,7 +23,7 @@ use trandb_common::{Key, Partitioning, Value, Version, limits};
 
 use crate::{
     AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
-    NodeRoom, OutcomeNote, ReadReply, Reply, ShardId, Stamp, VersionedValue,
+    NodeRoom, OutcomeNote, ReadReply, Refusal, Reply, ShardId, Stamp, VersionedValue,
     changes::change_log::{ChangeLog, RecordKind},
     contention::lock_queue::LockQueue,
     store::{
@@ -35,6 +36,7 @@ use crate::{
 
 mod backup;
 mod changes;
+mod claims;
 mod fingerprint;
 mod home;
 mod memory;
@@ -59,8 +61,8 @@ pub use self::{
     snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer},
 };
 use self::{
-    backup::RunningBackup, fingerprint::Fingerprint, home::RecordOutcome, split::Splits,
-    split_copy::SplitCopy, views::Views,
+    backup::RunningBackup, claims::Claims, fingerprint::Fingerprint, home::RecordOutcome,
+    split::Splits, split_copy::SplitCopy, views::Views,
 };
 
 /// The state of one shard.
@@ -84,6 +86,7 @@ pub struct Shard {
     views: Views,
     sessions: SessionDeadlines,
     members: SessionMembers,
+    claims: Claims,
     change_log: Option<ChangeLog>,
     splits: Splits,
     /// The partition patterns that determine which keys belong to the shard's share.
@@ -159,6 +162,7 @@ impl Shard {
             views: Views::new(),
             sessions: SessionDeadlines::default(),
             members: SessionMembers::default(),
+            claims: Claims::default(),
             change_log: None,
             splits: Splits::default(),
             partitioning: Partitioning::NONE,
@@ -553,6 +557,9 @@ impl Shard {
         if let Some(holder) = self.write_blocker(key) {
             return Err(Reply::Locked(holder));
         }
+        if let Some(refusal) = self.claims.key_refusal(key) {
+            return Err(Reply::Refused(Refusal::Claim(refusal)));
+        }
         // Most writes have no condition and need no lookup.
         if *condition == Condition::default() {
             return Ok(());
@@ -601,6 +608,7 @@ impl PartialEq for Shard {
             && self.backup == other.backup
             && self.views == other.views
             && (&self.sessions, &self.members) == (&other.sessions, &other.members)
+            && self.claims == other.claims
             && self.outcomes == other.outcomes
             && self.change_log == other.change_log
             && self.splits == other.splits
@@ -622,7 +630,7 @@ impl Hash for Shard {
         self.attempts.hash(state);
         self.outcomes.hash(state);
         self.backup.hash(state);
-        (&self.views, &self.sessions, &self.members).hash(state);
+        (&self.views, &self.sessions, &self.members, &self.claims).hash(state);
         self.change_log.hash(state);
         self.splits.hash(state);
         for entry in self.entries.iter_from("", true) {

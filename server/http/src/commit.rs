@@ -213,5 +213,6 @@ fn predicate_failure(
             row.actual = actual.map(|version| version.to_string());
             (at, row)
         }
+        FailedPredicate::Claim(_) => return None,
     })
 }

@@ -2,6 +2,7 @@
 
 use trandb_common::{
     ErrorCode, MutationError, Problem, Reason,
+    claim::{CLAIMS_MAX, ClaimPurpose},
     limits::{self, RANGE_KEYS_MAX, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX},
     transaction::Place,
     wire::transaction::FailedCheck,
@@ -10,7 +11,7 @@ use trandb_database::{
     self as database, backup::BackupError, cluster_admin::AdminError, shards::ShardError,
     transactions, watch::WatchError,
 };
-use trandb_engine::ViewError;
+use trandb_engine::{ClaimRefusal, ViewError};
 
 use crate::rejection::{Rejection, to_sentence};
 
@@ -71,6 +72,8 @@ impl From<database::Error> for Rejection {
                  changed nothing. Try again.",
             ),
             database::Error::Inapplicable(error) => inapplicable(error, None),
+            database::Error::Claim(refusal) => refusal.into(),
+            database::Error::NoClaims => protocol_too_old("Claims need protocol version 13. This request changed nothing."),
             database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
             database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
             database::Error::NoSessionTtls => protocol_too_old("`session_ttl` needs protocol version 12."),
@@ -127,6 +130,41 @@ fn protocol_too_old(need: &str) -> Rejection {
     Rejection::new(ErrorCode::NotReady, need)
         .with_detail("Upgrade all nodes, and start them without --hold-version.")
         .with_reason(Reason::ProtocolTooOld)
+}
+
+impl From<ClaimRefusal> for Rejection {
+    fn from(refusal: ClaimRefusal) -> Self {
+        let (reason, detail) = match refusal {
+            ClaimRefusal::Claimed(id, ClaimPurpose::Mirror) => (
+                Reason::Claimed,
+                format!(
+                    "These keys are a mirror of another database, and only its claim {id} may write them. This \
+                     request changed nothing. Write to the source instead, or switch over with `trandb mirror promote`."
+                ),
+            ),
+            ClaimRefusal::Claimed(id, _) => (
+                Reason::Claimed,
+                format!(
+                    "These keys are being restored, and only the restore's claim {id} may write them. This request \
+                     changed nothing. Let `trandb restore` finish, or give it up with `trandb claim end {id}`."
+                ),
+            ),
+            ClaimRefusal::Ended => (
+                Reason::ClaimEnded,
+                "The transaction's claim has ended, or the database has lost it. This request changed nothing. Other \
+                 clients may have written the keys since."
+                    .to_owned(),
+            ),
+            ClaimRefusal::TooMany => (
+                Reason::TooManyClaims,
+                format!(
+                    "The database has {CLAIMS_MAX} claims, which is the limit. This request changed nothing. \
+                     `trandb claim list` shows them."
+                ),
+            ),
+        };
+        Self::new(ErrorCode::Forbidden, detail).with_reason(reason)
+    }
 }
 
 impl From<ViewError> for Rejection {
@@ -192,6 +230,8 @@ impl From<transactions::Error> for Rejection {
                 conflict(detail, failed)
             }
             transactions::Error::TooManyKeys { .. } => too_many_keys(None).into(),
+            transactions::Error::Claim(refusal) => refusal.into(),
+            transactions::Error::NoClaims => database::Error::NoClaims.into(),
             transactions::Error::NoPredicates => protocol_too_old(
                 "Conditions and ranges need protocol version 8. This request changed nothing.",
             ),

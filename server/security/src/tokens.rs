@@ -359,12 +359,21 @@ Right::Update => "An update returns the new value, so the token needs the rights
     }
 
     /// Like [`transaction_refusal`](Self::transaction_refusal), for a transaction that may have conditions and
-    /// ranges. A range needs the right to its whole prefix: its version and count reveal all of its keys.
+    /// ranges. A range needs the right to its whole prefix: its version and count reveal all of its keys. A claim
+    /// needs the rights to read and write its whole prefix.
     pub fn body_refusal(
         &self,
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Option<Problem> {
+        if let Some((claim, _)) = predicates.claim()
+            && let Some(problem) = self.prefix_refusal(Right::Update, &claim.prefix)
+        {
+            return Some(Problem {
+                at: Some("claim".to_owned()),
+                ..problem
+            });
+        }
         let of_key = |list, (index, (right, key))| {
             let problem = self.key_refusal(right, key)?;
             Some((predicates.place_of_key_operation(list, index), problem))
@@ -377,7 +386,7 @@ Right::Update => "An update returns the new value, so the token needs the rights
         };
         let of_condition = |condition: &KeyCondition| {
             let problem = match &condition.test {
-                ValueTest::SessionAlive(_) => None,
+                ValueTest::SessionAlive(_) | ValueTest::Claim(..) => None,
                 ValueTest::JoinsSession(session) => self.session_refusal(*session),
                 test if test.reveals_value() => self.key_refusal(Right::Read, &condition.key),
                 _ => self.key_refusal(Right::Check, &condition.key),

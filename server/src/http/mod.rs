@@ -10,6 +10,7 @@ mod activity;
 mod admin;
 mod backup;
 mod bill;
+mod claims;
 mod diagnostics;
 mod event_source;
 mod faults;

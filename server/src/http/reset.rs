@@ -1,12 +1,17 @@
-//! `POST /testing/reset`: removes all keys between two tests.
+//! `POST /testing/reset`: removes all keys and claims between two tests.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::extract::State;
 use http::{HeaderMap, Method, StatusCode, Uri};
-use trandb_common::{ErrorCode, Key, Mutation, limits::LIST_LIMIT_MAX};
-use trandb_database::{self as database, Database, Shards};
-use trandb_engine::{Condition, ListQuery};
+use trandb_common::{
+    ErrorCode, Key, Mutation, TransactionOps,
+    claim::ClaimAction,
+    limits::{LIST_LIMIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+    predicate::Predicates,
+};
+use trandb_database::{self as database, Database, Shards, transactions::TransactionSpec};
+use trandb_engine::{Condition, ListQuery, ValidTransaction};
 use trandb_http::{headers, query, rejection::Rejection};
 use trandb_security::forbidden;
 
@@ -51,6 +56,7 @@ async fn replace_keys<S: Shards>(
     database: &Database<S>,
     keys: &BTreeMap<Key, Mutation>,
 ) -> Result<(), database::Error> {
+    end_claims(database).await?;
     let mut range = ListQuery::new("", LIST_LIMIT_MAX);
     loop {
         let page = database.list(range.clone()).await?;
@@ -64,6 +70,28 @@ async fn replace_keys<S: Shards>(
     }
     for put in keys.values() {
         let _ = database.write(put.clone(), Condition::default()).await?;
+    }
+    Ok(())
+}
+
+async fn end_claims<S: Shards>(database: &Database<S>) -> Result<(), database::Error> {
+    let claims = match database.claims().await {
+        Err(database::Error::NoClaims) => Vec::new(),
+        claims => claims?,
+    };
+    for claim in claims {
+        let mut predicates = Predicates::default();
+        predicates.set_claim(claim, ClaimAction::End);
+        let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates);
+        let spec = TransactionSpec {
+            id: None,
+            body: body.expect("a claim alone is a valid transaction"),
+            timeout: TRANSACTION_TIMEOUT_DEFAULT,
+        };
+        database
+            .transact(spec)
+            .await
+            .or(Err(database::Error::Unknown))?;
     }
     Ok(())
 }

@@ -24,8 +24,8 @@ use trandb_security::Audience;
 use utoipa::OpenApi;
 
 use super::{
-    Inner, activity, admin, backup, diagnostics, keys, listing, many_keys, metrics, ops, page,
-    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
+    Inner, activity, admin, backup, claims, diagnostics, keys, listing, many_keys, metrics, ops,
+    page, readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -193,6 +193,7 @@ routes! {
         "/sessions/{id}/renew" {
             post sessions::renew [InvalidQuery Conflict LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
         }
+        "/claims" { get claims::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable] }
         "/watch/tickets" { post watch_tickets::create [InvalidQuery Overloaded NotReady] }
         "/cluster/remove" {
             post admin::remove [
@@ -350,6 +351,7 @@ pub(super) fn audience(template: &str) -> Audience {
         | "/sessions"
         | "/sessions/{id}"
         | "/sessions/{id}/renew"
+        | "/claims"
         | "/transactions"
         | "/transactions/{id}"
         | "/transactions/{id}/abort" => Audience::KeyUsers,

@@ -146,13 +146,13 @@ fn start_backups<S: Shards>(
         return Ok(None);
     };
     let backups = BackupTask::prepare(schedule, app.database())?;
-    let (has_claim, has_disk, own) = (
-        backups.has_claim(),
+    let (is_owner, has_disk, own) = (
+        backups.is_owner(),
         config.data.directory()?.is_some(),
         app.clone(),
     );
     tasks.spawn(async move { backups.run(own.database()).await });
-    let follow = |archive| Following::start(app.clone(), archive, has_disk, has_claim);
+    let follow = |archive| Following::start(app.clone(), archive, has_disk, is_owner);
     config.backup.following().map(follow).transpose()
 }
 

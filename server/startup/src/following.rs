@@ -19,7 +19,7 @@ use trandb_client::Client;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The interval between checks that the node is ready and has claimed the directory.
+/// The interval between checks that the node is ready and owns the directory.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest wait for the follower to complete its files.
@@ -48,13 +48,13 @@ pub struct Following {
 }
 
 impl Following {
-    /// Starts to keep each moment of the last `keep` in `directory`. It follows only while `has_claim` says that the
+    /// Starts to keep each moment of the last `keep` in `directory`. It follows only while `is_owner` says that the
     /// directory belongs to this database. Blocks for the disk.
     pub fn start(
         server: impl Followed,
         (directory, keep): (&Path, Duration),
         has_data_directory: bool,
-        has_claim: watch::Receiver<bool>,
+        is_owner: watch::Receiver<bool>,
     ) -> anyhow::Result<Self> {
         let archive = Archive::create(directory).context("cannot write to --backup-dir")?;
         let place = if has_data_directory {
@@ -65,7 +65,7 @@ impl Following {
         let follower = Follower::new(server.client()?, place, archive, keep);
         server.set_restorable_until(0);
         let (mut task, (is_stopped, stop)) = (JoinSet::new(), watch::channel(false));
-        task.spawn(async move { run(&server, &follower, has_claim, stop).await });
+        task.spawn(async move { run(&server, &follower, is_owner, stop).await });
         Ok(Self { task, is_stopped })
     }
 
@@ -81,7 +81,7 @@ impl Following {
 async fn run(
     server: &impl Followed,
     follower: &Follower,
-    has_claim: watch::Receiver<bool>,
+    is_owner: watch::Receiver<bool>,
     mut is_stopped: watch::Receiver<bool>,
 ) {
     let has_saved = AtomicBool::new(false);
@@ -101,7 +101,7 @@ async fn run(
     };
     let mut delay = RETRY_DELAY;
     loop {
-        let may_follow = server.is_ready() && *has_claim.borrow();
+        let may_follow = server.is_ready() && *is_owner.borrow();
         let result = if may_follow {
             Some(follower.run(&report, stopped(&mut is_stopped)).await)
         } else {

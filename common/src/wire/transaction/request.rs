@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     InvalidTransaction, Key, KeyRange, Mutation, SessionId, TransactionId, TransactionOps, Value,
+    claim::TransactionClaim,
     limits::TRANSACTION_OPERATIONS_MAX,
     predicate::{KeyCondition, Predicates, RangeCheck, RangeRead, RangeTest, ValueTest},
     transaction::{Check, List, Place},
@@ -55,6 +56,9 @@ pub struct TransactionRequest {
     #[serde(default, skip_serializing_if = "Bounded::is_empty")]
     #[cfg_attr(feature = "openapi", schema(schema_with = receipts_schema))]
     pub receipts: Bounded<Receipt>,
+    /// The claim under which the transaction writes. Only a mirror or a restore needs one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim: Option<TransactionClaim>,
 }
 
 #[cfg(feature = "openapi")]
@@ -157,6 +161,7 @@ impl From<&KeyCondition> for TransactionCheck {
             | ValueTest::OnlyKeysOf(session) => {
                 (row.key, row.session) = (None, Some(*session));
             }
+            ValueTest::Claim(..) => {}
         }
         row
     }
@@ -330,7 +335,10 @@ impl TransactionRequest {
         let sessions: BTreeMap<_, _> = predicates.joins().collect();
         let write_row =
             |write: &Mutation| MutationRow::from(write).under(sessions.get(write.key()).copied());
-        let range_checks = predicates.range_checks.iter();
+        let range_checks = predicates
+            .range_checks
+            .iter()
+            .filter(|one| !one.is_implied());
         let range_reads = predicates.range_reads.iter();
         let range_deletes = predicates.range_deletes.iter();
         let key_reads = operations.reads.iter();
@@ -348,6 +356,7 @@ impl TransactionRequest {
                 operations.writes.iter().map(write_row),
                 range_deletes.map(|delete| (delete.at, delete.into())),
             ),
+            claim: predicates.claim().map(TransactionClaim::new),
             ..Self::default()
         }
     }
@@ -383,6 +392,9 @@ impl TransactionRequest {
                 }
                 WriteOperation::Range(delete) => predicates.range_deletes.push(delete),
             }
+        }
+        if let Some(claim) = &self.claim {
+            predicates.set_claim(claim.to_claim(), claim.action);
         }
         Ok((operations, predicates))
     }

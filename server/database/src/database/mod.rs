@@ -3,6 +3,7 @@
 //! [`Database`] routes each key to its shard and waits for keys that are locked by an undecided
 //! transaction. It works alike over all implementations of [`Shards`].
 
+mod claims;
 mod expiry;
 mod key_wait;
 mod present_keys;
@@ -517,6 +518,7 @@ fn write_result(reply: Reply) -> Option<Result<Reply, Error>> {
         Reply::Refused(Refusal::Inapplicable { error, .. }) => {
             Some(Err(Error::Inapplicable(error)))
         }
+        Reply::Refused(Refusal::Claim(refusal)) => Some(Err(Error::Claim(refusal))),
         Reply::Written(_) | Reply::Updated(_) | Reply::Deleted => Some(Ok(reply)),
         other => unreachable!("a plain write is answered by {other:?}"),
     }

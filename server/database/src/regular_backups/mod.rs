@@ -1,8 +1,8 @@
 //! Regular backups into a directory, which the nodes of a cluster may share.
 
-mod claim;
 mod countdown;
 mod directory;
+mod ownership;
 mod schedule;
 
 pub use self::{

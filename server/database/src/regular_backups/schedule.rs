@@ -14,15 +14,15 @@ use tokio::{
 };
 use tracing::{error, info};
 use trandb_backup::{Encoder, RESTORE_KEY};
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Value, claim::ClaimPurpose};
 
 use super::{
-    claim::Claim,
     countdown::Countdown,
     directory::{BackupDirectory, PartialBackup},
+    ownership::Ownership,
 };
 use crate::{
-    Database,
+    Database, Error,
     backup::BackupReader,
     clock::{new_epoch, wall_clock},
     shards::Shards,
@@ -58,11 +58,11 @@ pub struct BackupTask {
     countdown: Countdown,
     /// The owner of the directory if this is a single server. A node acts for its cluster.
     server_name: Option<String>,
-    claim: Option<Claim>,
-    /// Whether another database has claimed the directory. The backups still belong to that database after it has
+    ownership: Option<Ownership>,
+    /// Whether another database owns the directory. The backups still belong to that database after it has
     /// stopped.
     is_refused: bool,
-    has_claim: watch::Sender<bool>,
+    is_owner: watch::Sender<bool>,
 }
 
 /// The result of one look at the directory.
@@ -91,27 +91,27 @@ impl BackupTask {
             countdown: Countdown::new(schedule.every),
             schedule,
             server_name: (!is_node).then(|| format!("server {:x}", new_epoch())),
-            claim: None,
+            ownership: None,
             is_refused: false,
-            has_claim: watch::Sender::default(),
+            is_owner: watch::Sender::default(),
         };
         drop(
             task.directory
                 .begin()
                 .context("cannot write to --backup-dir")?,
         );
-        // A full disk must not prevent the start: `run` repeats the claim, and reports its errors.
+        // A full disk must not prevent the start: `run` tries again, and reports its errors.
         if let Some(name) = &task.server_name
-            && let Ok(claim) = Claim::take(&task.directory, name)
+            && let Ok(ownership) = Ownership::take(&task.directory, name)
         {
-            task.claim = Some(claim.ok_or_else(|| task.refusal())?);
+            task.ownership = Some(ownership.ok_or_else(|| task.refusal())?);
         }
         Ok(task)
     }
 
-    /// Tells whether the directory is claimed for this database. Nothing else may write to it otherwise.
-    pub fn has_claim(&self) -> watch::Receiver<bool> {
-        self.has_claim.subscribe()
+    /// Tells whether this database owns the directory. Nothing else may write to it otherwise.
+    pub fn is_owner(&self) -> watch::Receiver<bool> {
+        self.is_owner.subscribe()
     }
 
     /// Runs until the future is dropped. A backup is due when the latest one is as old as the interval,
@@ -148,7 +148,7 @@ impl BackupTask {
     }
 
     async fn write_if_due<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<Outcome> {
-        self.renew_claim(database).await?;
+        self.renew_ownership(database).await?;
         if let Some(left) = self.time_left().await? {
             return Ok(Outcome::NotDue(left));
         }
@@ -163,19 +163,24 @@ impl BackupTask {
         if is_incomplete(database).await? {
             return Ok(Outcome::Incomplete);
         }
-        self.write(partial, database.begin_backup().await?).await
+        let reader = database.begin_backup().await?;
+        // A restore may have begun between the first look and the backup's moment.
+        if is_being_restored(database).await? {
+            return Ok(Outcome::Incomplete);
+        }
+        self.write(partial, reader).await
     }
 
-    /// Claims the directory again, which may have been removed or replaced.
-    async fn renew_claim<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<()> {
+    /// Takes the directory again, which may have been removed or replaced.
+    async fn renew_ownership<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<()> {
         if !self.is_refused {
             let cluster = database.cluster_report().report.status.cluster;
             let owner = self.server_name.clone().or(cluster);
             let owner = owner.context("this node has not joined its cluster")?;
             let directory = self.directory.clone();
-            self.claim = spawn_blocking(move || Claim::take(&directory, &owner)).await??;
-            self.is_refused = self.claim.is_none();
-            self.has_claim.send_replace(!self.is_refused);
+            self.ownership = spawn_blocking(move || Ownership::take(&directory, &owner)).await??;
+            self.is_refused = self.ownership.is_none();
+            self.is_owner.send_replace(!self.is_refused);
         }
         if self.is_refused {
             return Err(self.refusal());
@@ -240,8 +245,22 @@ impl BackupTask {
     }
 }
 
+/// Whether a restore has a claim. A restore with a narrow token leaves no other trace.
+async fn is_being_restored<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
+    match database.claims().await {
+        Ok(claims) => Ok(claims
+            .iter()
+            .any(|claim| claim.purpose == ClaimPurpose::Restore)),
+        Err(Error::NoClaims) => Ok(false),
+        Err(error) => Err(anyhow!("cannot list the claims: {error:?}")),
+    }
+}
+
 /// Whether a restore or a mirror has written only a part of the keys.
 async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
+    if is_being_restored(database).await? {
+        return Ok(true);
+    }
     for key in [RESTORE_KEY, MIRROR_KEY] {
         let found = database
             .get(&Key::new(key)?)

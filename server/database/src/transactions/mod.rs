@@ -50,10 +50,10 @@ use trandb_common::{
     wire::receipt::Receipt,
 };
 use trandb_engine::{
-    Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout, LockMode, Mutation,
-    MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply, Resolve,
-    ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction, TransactionOutcome,
-    TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
+    ClaimRefusal, Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout,
+    LockMode, Mutation, MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal,
+    Reply, Resolve, ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction,
+    TransactionOutcome, TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -113,6 +113,10 @@ pub enum Error {
     },
     /// Not committed: the cluster's protocol has no conditions and ranges yet.
     NoPredicates,
+    /// Not committed: the claims exclude it.
+    Claim(ClaimRefusal),
+    /// Not committed: the cluster's protocol has no claims yet.
+    NoClaims,
     /// Not committed: the cluster's protocol has no sessions yet.
     NoSessions,
     /// The cluster's protocol has no held times to live yet.
@@ -257,6 +261,13 @@ impl<S: Shards> Transactions<S> {
             Some(protocol::TRUE_TTLS) => return Err(Error::NoHolds),
             Some(_) => return Err(Error::ProtocolTooOld),
             None => {}
+        }
+        let has_claim = spec
+            .body
+            .predicates()
+            .is_some_and(|all| all.claim().is_some());
+        if has_claim && !speaks(&*self.shards, protocol::CLAIMS) {
+            return Err(Error::NoClaims);
         }
         let has_sessions = spec.body.predicates().is_some_and(|all| all.has_sessions());
         if has_sessions && !speaks(&*self.shards, protocol::SESSIONS) {
@@ -537,7 +548,11 @@ fn transaction_result(
                 ranges,
             });
         }
-        TransactionOutcome::Conflict { failed, unmet } => Error::Conflict(failed, unmet),
+        TransactionOutcome::Conflict { failed, unmet } => {
+            // A client retries after a conflict, which would not help against a claim.
+            let refusal = unmet.iter().find_map(FailedPredicate::claim_refusal);
+            refusal.map_or(Error::Conflict(failed, unmet), Error::Claim)
+        }
         TransactionOutcome::TooManyKeys { range } => Error::TooManyKeys { range },
         TransactionOutcome::TooMuchRead { bytes } => Error::TooMuchRead { bytes },
         TransactionOutcome::Inapplicable { write, error } => Error::Inapplicable { write, error },

@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 use trandb_common::{RangeVersion, Version};
 
-/// A condition or a check of a range that has failed.
+use crate::ClaimRefusal;
+
+/// A condition or a check of a range that has failed, or a claim that excludes the transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FailedPredicate {
     /// A condition on a key.
@@ -22,4 +24,16 @@ pub enum FailedPredicate {
         /// The range's version, if the check needed it.
         actual: Option<RangeVersion>,
     },
+    /// The claims of a shard exclude the transaction.
+    Claim(ClaimRefusal),
+}
+
+impl FailedPredicate {
+    /// The refusal, if a claim has caused the failure.
+    pub fn claim_refusal(&self) -> Option<ClaimRefusal> {
+        match self {
+            Self::Claim(refusal) => Some(*refusal),
+            _ => None,
+        }
+    }
 }

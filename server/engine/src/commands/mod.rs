@@ -1,6 +1,7 @@
 //! The messages of a shard: its commands, queries and replies. They are plain data, which logs and networks carry.
 
 pub(super) mod batch;
+pub(super) mod claim_refusal;
 pub(super) mod command;
 pub(super) mod condition;
 pub(super) mod encoded;

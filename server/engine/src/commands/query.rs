@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, TransactionId, Version, predicate::Predicates};
+use trandb_common::{Key, KeyRange, TransactionId, Version, claim::Claim, predicate::Predicates};
 
 use crate::{
     AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, FolderQuery,
@@ -182,6 +182,8 @@ pub enum Query {
         /// The keys of interest; `None` for all.
         prefixes: Option<Prefixes>,
     },
+    /// Returns the claims that certainly exist. The claims of the database are those that any shard returns.
+    Claims,
 }
 
 /// The state of the due keys of a range.
@@ -268,6 +270,8 @@ pub enum QueryReply {
     Views(Vec<OpenView>),
     /// The size.
     Measure(PartSize),
+    /// The claims.
+    Claims(Vec<Claim>),
 }
 
 impl QueryReply {

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::Version;
 
 use crate::{
-    AttemptId, FailedCheck, LogTime, MutationError, ReplyExtension, SessionState, ShardId, Stamp,
-    TransactionId, VersionedValue,
+    AttemptId, ClaimRefusal, FailedCheck, LogTime, MutationError, ReplyExtension, SessionState,
+    ShardId, Stamp, TransactionId, VersionedValue,
 };
 
 /// The decision about one attempt.
@@ -203,6 +203,8 @@ pub enum Refusal {
     },
     /// A split has moved keys of the command to another shard. Route it again.
     Moved,
+    /// A claim covers the key of a plain write.
+    Claim(ClaimRefusal),
 }
 
 /// The status of a transaction, as one shard knows it.

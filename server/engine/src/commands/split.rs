@@ -24,7 +24,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Partitioning, SessionId, Value, Version};
+use trandb_common::{Key, Partitioning, SessionId, Value, Version, claim::Claim};
 
 use crate::{
     AttemptId, LogTime, OutcomeNote, PartResults, Share, Split, Stamp, TransactionId,
@@ -77,6 +77,8 @@ pub enum SplitCommand {
     /// A [`Begin`](Self::Begin), a [`Clear`](Self::Clear) or a [`Confirm`](Self::Confirm) in a database with partitions.
     /// The shard adopts the patterns together with the step.
     Partitioned(Partitioning, Box<SplitCommand>),
+    /// Like [`ImportWithNotes`](Self::ImportWithNotes), with the claims of the parent.
+    ImportWithClaims(SplitPage, PageNotes, Vec<Claim>),
 }
 
 /// The parts of a page that its encoding lacks.
@@ -90,7 +92,9 @@ pub struct PageNotes {
 impl From<SplitPage> for SplitCommand {
     /// Converts the page into its import step. A page has notes only if the cluster supports them.
     fn from(mut page: SplitPage) -> Self {
+        let claims = std::mem::take(&mut page.claims);
         match std::mem::take(&mut page.notes) {
+            notes if !claims.is_empty() => Self::ImportWithClaims(page, notes, claims),
             notes if notes == PageNotes::default() => Self::Import(page),
             notes => Self::ImportWithNotes(page, notes),
         }
@@ -138,6 +142,9 @@ pub struct SplitPage {
     /// The notes, until the page becomes a command.
     #[serde(skip)]
     pub(crate) notes: PageNotes,
+    /// The parent's claims, until the last page becomes a command.
+    #[serde(skip)]
+    pub(crate) claims: Vec<Claim>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -211,7 +218,9 @@ impl SplitCommand {
     /// Whether a child has all its keys after this step.
     pub fn completes_child(&self) -> bool {
         match self {
-            Self::Import(page) | Self::ImportWithNotes(page, _) => page.is_last(),
+            Self::Import(page)
+            | Self::ImportWithNotes(page, _)
+            | Self::ImportWithClaims(page, ..) => page.is_last(),
             Self::Confirm(_) => true,
             Self::Partitioned(_, step) => step.completes_child(),
             _ => false,
@@ -221,7 +230,9 @@ impl SplitCommand {
     /// An upper bound of the memory that the step adds to a shard, and of its encoded items, in bytes.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Import(page) | Self::ImportWithNotes(page, _) => page.bytes,
+            Self::Import(page)
+            | Self::ImportWithNotes(page, _)
+            | Self::ImportWithClaims(page, ..) => page.bytes,
             _ => 0,
         }
     }

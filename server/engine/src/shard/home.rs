@@ -55,7 +55,7 @@ impl Shard {
         }
         let predicates = extension.map(|extension| &*extension.predicates);
         let mut stale = Vec::new();
-        if let Some(holder) = self.claim_keys(commit.attempt, &commit.part, predicates) {
+        if let Some(holder) = self.key_blocker(commit.attempt, &commit.part, predicates) {
             // Transactions that compete for a range block each other's writes. If a range check has already failed,
             // report that at once instead of `Busy`.
             stale = extension.map_or_else(Vec::new, |one| self.stale_ranges(one));
@@ -180,9 +180,11 @@ impl Shard {
     ) -> Reply {
         let part = &*commit.part;
         let failed = self.failed_checks(&part.checks);
-        let (ranges, sums, unmet) = extension
+        let (ranges, sums, mut unmet) = extension
             .map(|one| self.evaluate_predicates(one, part))
             .unwrap_or_default();
+        let predicates = extension.map(|one| &*one.predicates);
+        unmet.extend(self.claim_failure(part, predicates));
         if !(failed.is_empty() && unmet.is_empty()) {
             return self.conflict(commit, outcome, failed, unmet);
         }
@@ -195,7 +197,7 @@ impl Shard {
             return Reply::Refused(refusal);
         }
         let mut extended = None;
-        if let Some(Extension { predicates, .. }) = extension {
+        if let Some(predicates) = predicates {
             let bytes = commit.read_bytes + read_bytes(&reads);
             if let Err(refusal) = Self::check_range_limits(predicates, part, &sums, bytes) {
                 return refusal;
@@ -203,13 +205,16 @@ impl Shard {
             extended = self.effective_part(part, predicates);
         }
         let part = extended.as_ref().unwrap_or(part);
-        if let Some(Extension { predicates, .. }) = extension {
+        if let Some(predicates) = predicates {
             self.use_local_sessions(predicates, !commit.participants.is_empty());
             self.join_sessions(predicates, &part.writes, first_version.counter);
         }
         self.log_writes(record_kind(commit), &part.writes, first_version);
         self.counter += part.writes.len() as u64;
         self.apply_writes(&part.writes, first_version, self.steady_time());
+        if let Some(predicates) = predicates {
+            self.commit_claim(predicates);
+        }
         let own = PartVersions {
             shard: commit.home,
             first_version,

@@ -44,11 +44,12 @@ impl Shard {
         }
         // Locks before checks: the version of an exclusively locked key may be about to change
         // (I3).
-        if let Some(holder) = self.claim_keys(attempt, part, predicates) {
+        if let Some(holder) = self.key_blocker(attempt, part, predicates) {
             return Reply::Busy { holder };
         }
         let failed = self.failed_checks(&part.checks);
-        let unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all, part));
+        let mut unmet = predicates.map_or_else(Vec::new, |all| self.failed_conditions(all, part));
+        unmet.extend(self.claim_failure(part, predicates));
         if !(failed.is_empty() && unmet.is_empty()) {
             return Reply::VoteNo { failed }.with(ReplyExtension::Failed(unmet));
         }
@@ -116,6 +117,7 @@ impl Shard {
         if let Some(predicates) = predicates {
             let ranges = predicates.ranges().cloned().collect();
             self.locks.acquire_ranges(prepare.attempt, ranges);
+            self.claims.prepare(prepare.attempt, predicates);
             self.use_local_sessions(predicates, true);
             self.join_sessions(predicates, &part.writes, self.counter + 1);
         }
@@ -166,6 +168,7 @@ impl Shard {
                     self.members.remove(counter);
                 }
             }
+            self.claims.finalize(attempt, finalize.decision);
             self.locks.release(attempt);
         }
         Reply::Finalized
@@ -190,7 +193,7 @@ impl Shard {
     }
 
     /// Returns an attempt that keeps `part` from running. Otherwise removes its due keys.
-    pub(super) fn claim_keys(
+    pub(super) fn key_blocker(
         &mut self,
         attempt: AttemptId,
         part: &TransactionOps,

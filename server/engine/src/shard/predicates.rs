@@ -121,6 +121,7 @@ impl Shard {
         let mut deleted = predicates.range_deletes.iter();
         (self.locks.conflict(attempt, predicates.keys(), []))
             .or_else(|| self.session_blocker(predicates))
+            .or_else(|| self.claims.blocker(predicates))
             .or_else(|| {
                 predicates
                     .ranges()

@@ -170,6 +170,7 @@ impl Shard {
                 now,
             } => QueryReply::Measure(self.measure(keys, predicates, *now)),
             Query::Folders(query) => QueryReply::List(self.list_folders(query)),
+            Query::Claims => QueryReply::Claims(self.claims.settled()),
             Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,

@@ -4,8 +4,8 @@
 //! chunk      "trandb shard 2", items, checksum
 //! items      head, skipped time, locks, prepared attempts, finalized attempts, backup, change log,
 //!            lock queue, locked ranges, reserved ranges, views, sessions, members of sessions, splits,
-//!            local sessions, patterns, entries, outcomes, end: in this order, each kind sorted; a chunk has whole
-//!            items, at least one
+//!            local sessions, patterns, claims, entries, outcomes, end: in this order, each kind sorted; a chunk
+//!            has whole items, at least one
 //! checksum   XXH3 (64 bits) of the items, 8 bytes, little-endian; its seed is the checksum of the
 //!            previous chunk, 0 for the first one
 //! ```
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, Partitioning, SessionId, TransactionId, Value};
 use twox_hash::XxHash3_64;
 
-use super::{Shard, backup::RunningBackup, split::Splits, views::View};
+use super::{Shard, backup::RunningBackup, claims::Claims, split::Splits, views::View};
 use crate::{
     AttemptId, ChangeRecord, Limit, LockRequest, LockTable, LogTime, OutcomeNote, PartResults,
     Stamp, Ticket, VersionedValue,
@@ -141,6 +141,7 @@ enum Item {
     NotedOutcome(TransactionId, Box<MovedOutcome>, OutcomeNote),
     LocalSession(SessionId),
     Partitioning(Partitioning),
+    Claims(Box<Claims>),
 }
 
 impl Item {
@@ -323,6 +324,10 @@ impl Shard {
                 (!self.partitioning.is_empty())
                     .then(|| Item::Partitioning(self.partitioning.clone())),
             )
+            .chain(
+                (self.claims != Claims::default())
+                    .then(|| Item::Claims(Box::new(self.claims.clone()))),
+            )
     }
 }
 
@@ -485,6 +490,7 @@ impl SnapshotRestorer {
             Item::Backup(running) => shard.backup = Some(running),
             Item::Splits(splits) => shard.splits = *splits,
             Item::Partitioning(partitioning) => shard.partitioning = partitioning,
+            Item::Claims(claims) => shard.claims = *claims,
             Item::LocalSession(session) => shard.sessions.set_local(session, true),
             Item::View(id, view) => drop(shard.views.insert(id, view)),
             Item::Session(session, deadline) => shard.sessions.set(session, deadline),

@@ -212,8 +212,11 @@ impl Shard {
                 outcome_budget,
             } => self.begin_run(attempt, split, outcome_budget, partitioning),
             SplitCommand::Clear(run) => self.clear_child(run, partitioning),
-            SplitCommand::Import(ref page) => self.import(page, &page.notes),
-            SplitCommand::ImportWithNotes(ref page, ref notes) => self.import(page, notes),
+            SplitCommand::Import(ref page) => self.import(page, &page.notes, &page.claims),
+            SplitCommand::ImportWithNotes(ref page, ref notes) => self.import(page, notes, &[]),
+            SplitCommand::ImportWithClaims(ref page, ref notes, ref claims) => {
+                self.import(page, notes, claims)
+            }
             SplitCommand::Freeze {
                 attempt, expires, ..
             } => self.freeze(attempt, expires),

@@ -11,10 +11,13 @@
 
 use std::collections::BTreeSet;
 
-use trandb_common::{Key, Partitioning, SessionId, Version, limits::SNAPSHOT_WATCH_GRACE};
+use trandb_common::{
+    Key, Partitioning, SessionId, Version, claim::Claim, limits::SNAPSHOT_WATCH_GRACE,
+};
 
 use super::{
     Shard,
+    claims::Claims,
     split::{Incoming, Outgoing, READERS_WAIT_MAX},
 };
 use crate::{
@@ -144,6 +147,7 @@ impl Shard {
             is_current: false,
             handover: None,
             notes: PageNotes::default(),
+            claims: Vec::new(),
         };
         self.scan_into(&mut page, &mut copy);
         self.scan_outcomes_into(&mut page, &mut copy);
@@ -154,6 +158,8 @@ impl Shard {
         page.is_current = copy.is_current();
         if page.is_current && run.freeze.is_some_and(|freeze| freeze.is_granted) {
             page.handover = self.handover(&run);
+            // The freeze has waited for all locks of ranges, so no change of a claim is pending.
+            page.claims = self.claims.settled();
         }
         copy.pages += 1;
         self.copy = Some(copy);
@@ -312,7 +318,12 @@ impl Shard {
         })
     }
 
-    pub(super) fn import(&mut self, page: &SplitPage, notes: &PageNotes) -> Option<Reply> {
+    pub(super) fn import(
+        &mut self,
+        page: &SplitPage,
+        notes: &PageNotes,
+        claims: &[Claim],
+    ) -> Option<Reply> {
         let incoming = self
             .splits
             .incoming
@@ -343,6 +354,7 @@ impl Shard {
             self.sessions
                 .set_local(*session, notes.local_sessions.contains(session));
         }
+        self.claims = Claims::of(claims.to_vec());
         // A run goes on after a thaw.
         (self.splits.share, self.change_log) = (None, None);
         if let Some(handover) = &page.handover {

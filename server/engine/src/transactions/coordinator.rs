@@ -432,6 +432,9 @@ impl Coordinator {
             }
             // A resolver has already aborted the attempt, or the next one has to take other shards.
             Refusal::AlreadyFinalized | Refusal::Moved => AbortReason::Busy(None),
+            Refusal::Claim(refusal) => {
+                AbortReason::Conflict(Vec::new(), vec![FailedPredicate::Claim(refusal)])
+            }
             Refusal::Overloaded => AbortReason::Unavailable(NotCommittedReason::Overloaded),
             Refusal::TooMuchRead { bytes } => match details {
                 Some(&ReplyExtension::TooManyKeys(range)) => AbortReason::TooManyKeys(range),

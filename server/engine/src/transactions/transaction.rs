@@ -214,10 +214,10 @@ impl ValidTransaction {
         self.predicates().is_some_and(|all| all.has_ranges())
     }
 
-    /// Whether the transaction may change a key.
+    /// Whether the transaction may change a key or a claim.
     pub fn has_writes(&self) -> bool {
-        let deletes_ranges = |all: &Arc<Predicates>| !all.range_deletes.is_empty();
-        !self.operations.writes.is_empty() || self.predicates().is_some_and(deletes_ranges)
+        let changes = |all: &Arc<Predicates>| !all.range_deletes.is_empty() || all.changes_claim();
+        !self.operations.writes.is_empty() || self.predicates().is_some_and(changes)
     }
 
     /// Whether the transaction returns more than the versions of its writes.
@@ -248,18 +248,24 @@ impl ValidTransaction {
         }
     }
 
-    /// The ranges and the conditions on the keys of `shard`, if there are any.
+    /// The ranges, the claim and the conditions on the keys of `shard`, if there are any.
     pub(crate) fn extension(&self, shard: ShardId, shards: Layout) -> Option<Extension> {
         let mut own = Arc::clone(self.predicates()?);
         if own.keys().any(|key| route(key, shards) != shard) {
             let conditions = &mut Arc::make_mut(&mut own).conditions;
-            conditions.retain(|condition| route(&condition.key, shards) == shard);
+            conditions.retain(|one| {
+                one.tested_key()
+                    .is_none_or(|key| route(key, shards) == shard)
+            });
         }
         (!own.is_empty()).then(|| Extension::new(own, shards.count()))
     }
 
-    /// The shards that may have keys of the ranges.
+    /// The shards that may have keys of the ranges. All shards take part in the change of a claim.
     pub fn shards_of_ranges(&self, layout: Layout) -> BTreeSet<ShardId> {
+        if self.predicates().is_some_and(|all| all.changes_claim()) {
+            return layout.shards().collect();
+        }
         let ranges = self.predicates.iter().flat_map(|all| all.ranges());
         let of_partitions: Option<_> = ranges
             .map(|range| layout.route_prefix(&range.prefix))

@@ -86,7 +86,7 @@ impl LogTail {
             Ok(
                 Reply::Written(_)
                 | Reply::Updated(_)
-                | Reply::Refused(Refusal::Inapplicable { .. })
+                | Reply::Refused(Refusal::Inapplicable { .. } | Refusal::Claim(_))
                 | Reply::Deleted
                 | Reply::ConditionFailed(None),
             ) => self.end,

@@ -201,6 +201,12 @@ impl ShardRequest {
     /// The version of the protocol that has added this request; `None` if every version has it.
     pub(crate) fn added_in(&self) -> Option<ProtocolVersion> {
         match self {
+            Self::Query(query) if **query == Query::Claims => Some(protocol::CLAIMS),
+            Self::Execute(Command::Split(step))
+                if matches!(**step, SplitCommand::ImportWithClaims(..)) =>
+            {
+                Some(protocol::CLAIMS)
+            }
             _ if self.needs_partitions() => Some(protocol::PARTITIONS),
             Self::Execute(Command::Accounted(..) | Command::Noted(..))
             | Self::ExecuteGated {

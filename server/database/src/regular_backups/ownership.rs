@@ -1,4 +1,4 @@
-//! The claim of a database to a backup directory, so that no other database deletes its backups.
+//! A database's ownership of a backup directory, so that no other database deletes its backups.
 
 use std::{
     fs::File,
@@ -11,14 +11,14 @@ use super::directory::{BackupDirectory, is_held_by_another};
 /// The file that names the owner. All processes of the owner hold a shared lock on it.
 const OWNER_NAME: &str = ".trandb-backup.owner";
 
-/// A claim, which lasts until the owner's last process drops it or ends.
-pub(super) struct Claim {
+/// The ownership, which lasts until the owner's last process drops it or ends.
+pub(super) struct Ownership {
     _lock: File,
 }
 
-impl Claim {
-    /// Claims the directory for `owner`, or joins the claim of its other processes. Returns `None` if
-    /// a running process has claimed it for another owner. Blocks for the disk.
+impl Ownership {
+    /// Takes the directory for `owner`, or joins its other processes. Returns `None` if
+    /// a running process has taken it for another owner. Blocks for the disk.
     pub(super) fn take(directory: &BackupDirectory, owner: &str) -> anyhow::Result<Option<Self>> {
         let mut file = directory.open(OWNER_NAME)?;
         // The spaces overwrite a longer name.
@@ -46,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claim_lasts_until_its_last_holder_ends() {
+    fn ownership_lasts_until_its_last_holder_ends() {
         let folder = tempfile::tempdir().unwrap();
-        let take = |owner| Claim::take(&BackupDirectory::new(folder.path()), owner).unwrap();
+        let take = |owner| Ownership::take(&BackupDirectory::new(folder.path()), owner).unwrap();
         let (first, second) = (take("long name"), take("long name"));
         assert!(first.is_some() && second.is_some());
         drop(first);
