@@ -2,6 +2,7 @@
 // Checks of arguments. Callers without types must not get a write that they did not mean.
 import { encodeUtf8, encodeUtf8Pooled } from "./bytes.js";
 import { InvalidArgumentError } from "./errors.js";
+import { warnOnce } from "./warnings.js";
 export const KEY_BYTES_MAX = 1024;
 export const VALUE_BYTES_MAX = 4 * 1024 * 1024;
 const TTL_MAX = 2 ** 32 - 1;
@@ -24,6 +25,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
   ...[
     "after",
     "ifVersion",
+    "tokenFile",
     "version"
   ].map((name)=>[
       name,
@@ -103,14 +105,12 @@ export function toInteger(number) {
   if (typeof number === "bigint" && isInteger64(number)) return number;
   throw new InvalidArgumentError(`${String(number)} is neither a safe integer nor a bigint of 64 bits.`);
 }
-let hasWarnedOfRounding = false;
 /** Checks a time to live. A fraction is rounded up, with one warning for the process. */ export function toTtl(seconds) {
   if (!(typeof seconds === "number" && seconds > 0 && seconds <= TTL_MAX)) {
     throw new InvalidArgumentError(`A ttl is a number of seconds from 1 to ${TTL_MAX}, not ${String(seconds)}.`);
   }
-  if (!Number.isInteger(seconds) && !hasWarnedOfRounding) {
-    hasWarnedOfRounding = true;
-    console.warn(`trandb: the ttl ${seconds} is rounded up to ${Math.ceil(seconds)}. Pass whole seconds.`);
+  if (!Number.isInteger(seconds)) {
+    warnOnce("rounded ttl", `the ttl ${seconds} is rounded up to ${Math.ceil(seconds)}. Pass whole seconds.`);
   }
   return Math.ceil(seconds);
 }

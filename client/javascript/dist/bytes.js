@@ -7,6 +7,10 @@ const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", {
   ignoreBOM: true
 });
+const strictDecoder = new TextDecoder("utf-8", {
+  ignoreBOM: true,
+  fatal: true
+});
 /** The number of bytes that one call of `String.fromCharCode` gets as arguments. */ const CHUNK_BYTES = 8192;
 export function encodeUtf8(text) {
   return encoder.encode(text);
@@ -16,6 +20,13 @@ export function encodeUtf8(text) {
 }
 export function decodeUtf8(bytes) {
   return NodeBuffer?.isBuffer(bytes) ? bytes.toString() : decoder.decode(bytes);
+}
+/** Like `decodeUtf8`, but returns `undefined` for invalid bytes. */ export function decodeValidUtf8(bytes) {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch  {
+    return undefined;
+  }
 }
 export function encodeBase64(bytes) {
   if (NodeBuffer) return (NodeBuffer.isBuffer(bytes) ? bytes : NodeBuffer.from(bytes)).toString("base64");

@@ -21,15 +21,16 @@ export declare class Client extends Writer {
      * Creates a client, which connects with its first call.
      *
      * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. Calls take the
-     * endpoints in turn, and avoid one that has just failed.
+     * endpoints in turn, and avoid one that has just failed. Without this argument the client reads `TRANDB_ENDPOINT`,
+     * and the variables of the token and the certificates.
      */
-    constructor(endpoints: string | readonly string[], options?: ClientOptions);
+    constructor(endpoints?: string | readonly string[], options?: ClientOptions);
     /**
      * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
      * again, so it must have no other effects. If it throws, nothing is written.
      */
     transaction<T>(work: (tx: Transaction) => T | Promise<T>, options?: TransactionOptions, ...rest: never[]): Promise<T>;
-    /** Begins a transaction that the caller commits, and that is not run again. */
+    /** Begins a transaction that the caller commits or rolls back, and that is not run again. */
     begin(options?: CallOptions, ...rest: never[]): Transaction;
     /** Watches the keys that start with `prefix`. It returns once the watch has begun. */
     watch(prefix?: string, options?: WatchOptions, ...rest: never[]): Promise<Watch>;

@@ -2,7 +2,9 @@
 var _computedKey;
 import { checkFields, checkKey, checkNoMore, checkPrefix, signalOf, toTtl } from "./arguments.js";
 import { Committer } from "./committer.js";
+import { reportDraftsOf } from "./dropped_transactions.js";
 import { Election } from "./election.js";
+import { readEnvironment } from "./environment.js";
 import { Lock } from "./lock.js";
 import { readJson } from "./response.js";
 import { closedError, Sender, toQuery } from "./sender.js";
@@ -31,9 +33,11 @@ export class Client extends Writer {
    * Creates a client, which connects with its first call.
    *
    * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. Calls take the
-   * endpoints in turn, and avoid one that has just failed.
+   * endpoints in turn, and avoid one that has just failed. Without this argument the client reads `TRANDB_ENDPOINT`,
+   * and the variables of the token and the certificates.
    */
   constructor(endpoints, options = {}){
+    if (endpoints === undefined) [endpoints, options] = readEnvironment(options);
     const settings = toSettings(endpoints, options);
     const sender = new Sender(settings, createTransport(settings.endpoints, options));
     const committer = new Committer(sender);
@@ -55,9 +59,10 @@ export class Client extends Writer {
    */
   async transaction(work, options = {}, ...rest) {
     checkNoMore(rest);
-    return await Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
+    const run = (tx)=>this.#committer.functions.runTransactionFunction(work, tx);
+    return await Transaction.run(this, run, options, this.#context.sender.settings.timeoutMs);
   }
-  /** Begins a transaction that the caller commits, and that is not run again. */ begin(options = {}, ...rest) {
+  /** Begins a transaction that the caller commits or rolls back, and that is not run again. */ begin(options = {}, ...rest) {
     checkNoMore(rest);
     return new Transaction(this, signalOf(options));
   }
@@ -172,5 +177,6 @@ export class Client extends Writer {
     ]);
     await this.#committer.close();
     sender.transport.close();
+    reportDraftsOf(this);
   }
 }

@@ -3,6 +3,7 @@ import { type CallOptions } from "./arguments.js";
 import { UnknownOutcomeError } from "./errors.js";
 import { type Committed, type Operations } from "./operations.js";
 import type { Sender } from "./sender.js";
+import { TransactionFunctions } from "./transaction_functions.js";
 /** The options of every write. */
 export interface WriteOptions extends CallOptions {
     /**
@@ -17,6 +18,7 @@ export type Outcome = "committed" | "not_committed" | "in_progress";
 /** The writes of a client. */
 export declare class Committer {
     #private;
+    readonly functions: TransactionFunctions;
     constructor(sender: Sender);
     commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed>;
     /** Returns `null` if the server does not know the write. */

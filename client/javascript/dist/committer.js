@@ -7,10 +7,11 @@ import { Acknowledgements, toMembers } from "./acknowledgements.js";
 import { checkId } from "./arguments.js";
 import { newId } from "./bytes.js";
 import { ConflictError, onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.js";
-import { encodeOperations, readCommitted } from "./operations.js";
+import { encodeOperations, IS_PLANNED, readCommitted, warnOfZeroBound } from "./operations.js";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.js";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.js";
 import { moment } from "./time.js";
+import { TransactionFunctions } from "./transaction_functions.js";
 const SERVER_TIMEOUT_MS_MAX = 60_000;
 const RESOLVE_TIMEOUT_MS_MIN = 5000;
 /** The statuses with which a transaction has run and failed. Every copy of it fails too. */ const FINAL_STATUSES = [
@@ -19,6 +20,7 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   422
 ];
 /** The writes of a client. */ export class Committer {
+  functions = new TransactionFunctions();
   #sender;
   #acknowledgements;
   #unsettled = new UnsettledWrites();
@@ -28,6 +30,10 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   }
   async commit(operations, { id, signal }) {
     const encoded = encodeOperations(operations);
+    if (encoded.hasWrites && !(IS_PLANNED in operations)) {
+      this.functions.inspectWrite(encoded.home);
+      warnOfZeroBound(operations);
+    }
     if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
     if (!encoded.hasWrites) return await this.#read(encoded, signal);
     for(let retry = 0;; retry++){
@@ -108,7 +114,8 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       body,
       signal,
       firstSent,
-      read
+      read,
+      keyOf: operations.keyOf
     };
   }
   async #write(operations, ownId, signal) {
@@ -146,10 +153,10 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       signal
     });
   }
-  /** Handles a write that has failed without a final response. Returns its result if it has happened after all. */ async #settle(id, call, { failure, message, isOpen }, { id: ownId, signal }) {
+  /** Handles a write that has failed without a final response. Returns its result if it has happened after all. */ async #settle(id, call, { failure, message, isOpen, wasSent }, { id: ownId, signal }) {
     const status = failure.details.problem?.status ?? 0;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
-    if (isOpen || this.#sender.transport.mayResend && !isRefusedAlways) {
+    if (isOpen || this.#sender.transport.mayResend && wasSent && !isRefusedAlways) {
       const committed = await this.#resolve(id, call, failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {

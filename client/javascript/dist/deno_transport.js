@@ -1,13 +1,15 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The `fetch` of Deno, set up to behave as the transport of Node does.
+import { encodeUtf8 } from "./bytes.js";
 import { sendByFetch } from "./fetch_transport.js";
+import { PIECE_BYTES } from "./transport.js";
 export function denoTransport(pem) {
   // They are created with their first request, since that needs the permission for the endpoint.
   const clients = new Map();
-  const fetchAt = (endpoint)=>(url, init)=>{
+  const fetchAt = (endpoint, { onProgress })=>(url, init)=>{
       if (!clients.has(endpoint)) clients.set(endpoint, createClient(new URL(endpoint), pem));
       // Deno resends a request whose connection breaks, unless the body is a stream.
-      const body = typeof init.body === "string" ? toStream(init.body) : null;
+      const body = typeof init.body === "string" ? toStream(encodeUtf8(init.body), onProgress) : null;
       const options = {
         ...init,
         client: clients.get(endpoint),
@@ -17,7 +19,7 @@ export function denoTransport(pem) {
     };
   return {
     mayResend: false,
-    send: (endpoint, request)=>sendByFetch(fetchAt(endpoint), endpoint, request),
+    send: (endpoint, request)=>sendByFetch(fetchAt(endpoint, request), endpoint, request),
     close: ()=>clients.forEach((client)=>client.close())
   };
 }
@@ -52,11 +54,13 @@ function createClient({ protocol, hostname, port }, { ca, cert, key } = {}) {
     throw error;
   }
 }
-function toStream(text) {
+function toStream(bytes, onProgress) {
+  let offset = 0;
   return new ReadableStream({
-    start (controller) {
-      controller.enqueue(new TextEncoder().encode(text));
-      controller.close();
+    pull (controller) {
+      if (offset > 0) onProgress?.();
+      controller.enqueue(bytes.slice(offset, offset += PIECE_BYTES));
+      if (offset >= bytes.length) controller.close();
     }
   });
 }

@@ -4,11 +4,11 @@ export declare class KeyValue {
     readonly key: string;
     readonly value: Uint8Array;
     constructor(key: string, value: Uint8Array);
-    /** The value as UTF-8. Invalid bytes become U+FFFD. */
+    /** The value as UTF-8. Invalid bytes become U+FFFD, with a warning. */
     get text(): string;
     /** The value as a decimal integer of 64 bits. Any other value throws the code `not_an_integer`. */
     get integer(): bigint;
-    /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */
+    /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */
     json<T = unknown>(): T;
 }
 /** A stored key with its value and version. */
@@ -37,6 +37,10 @@ export interface Row {
     readonly value?: string | null;
     readonly ttl?: number;
 }
+/** Decodes the value of `key`. Invalid bytes become U+FFFD, with a warning. */
+export declare function textOf(key: string, value: Uint8Array): string;
+/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */
+export declare function jsonTextOf({ key, value }: KeyValue): string;
 export declare function valueOfRow({ text, value }: Row): Uint8Array | undefined;
 export declare function entryOfRow(row: Row): Entry | null;
 /** Parses an integer as the server does. */

@@ -1,6 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { decodeBase64, decodeUtf8, encodeUtf8 } from "./bytes.js";
+import { decodeBase64, decodeUtf8, decodeValidUtf8, encodeUtf8 } from "./bytes.js";
 import { TranDBError } from "./errors.js";
+import { warnOnce } from "./warnings.js";
 /** A key with its value. */ export class KeyValue {
   key;
   value;
@@ -8,8 +9,8 @@ import { TranDBError } from "./errors.js";
     this.key = key;
     this.value = value;
   }
-  /** The value as UTF-8. Invalid bytes become U+FFFD. */ get text() {
-    return decodeUtf8(this.value);
+  /** The value as UTF-8. Invalid bytes become U+FFFD, with a warning. */ get text() {
+    return textOf(this.key, this.value);
   }
   /** The value as a decimal integer of 64 bits. Any other value throws the code `not_an_integer`. */ get integer() {
     const integer = parseInteger(this.value);
@@ -18,8 +19,8 @@ import { TranDBError } from "./errors.js";
       code: "not_an_integer"
     });
   }
-  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */ json() {
-    return JSON.parse(this.text);
+  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */ json() {
+    return JSON.parse(jsonTextOf(this));
   }
 }
 /** A stored key with its value and version. */ export class Entry extends KeyValue {
@@ -33,6 +34,17 @@ import { TranDBError } from "./errors.js";
   /** A number that is greater than that of every earlier value of the key. */ get fencingToken() {
     return fencingToken(this.version);
   }
+}
+/** Decodes the value of `key`. Invalid bytes become U+FFFD, with a warning. */ export function textOf(key, value) {
+  const text = decodeValidUtf8(value);
+  if (text !== undefined) return text;
+  warnOnce("invalid text", `the value of ${JSON.stringify(key)} is not UTF-8, so its text has lost bytes. Use the property value.`);
+  return decodeUtf8(value);
+}
+/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */ export function jsonTextOf({ key, value }) {
+  const text = decodeValidUtf8(value);
+  if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
+  return text;
 }
 export function valueOfRow({ text, value }) {
   if (typeof text === "string") return encodeUtf8(text);

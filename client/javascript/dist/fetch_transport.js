@@ -3,7 +3,7 @@
 import { concatenate, NO_BYTES } from "./bytes.js";
 import { Failure } from "./response.js";
 import { onAbort } from "./time.js";
-import { RESPONSE_BYTES_MAX } from "./transport.js";
+import { isDelimited, RESPONSE_BYTES_MAX } from "./transport.js";
 export function fetchTransport(fetch) {
   return {
     mayResend: true,
@@ -18,7 +18,7 @@ export function sendByFetch(fetch, endpoint, request) {
     cancel: ()=>controller.abort()
   };
 }
-async function exchange(fetch, endpoint, { method, path, headers, body, priority, isStreamed }, controller) {
+async function exchange(fetch, endpoint, { method, path, headers, body, priority, isStreamed, onProgress }, controller) {
   const { signal } = controller;
   const init = {
     method,
@@ -34,6 +34,7 @@ async function exchange(fetch, endpoint, { method, path, headers, body, priority
     cache: "no-store",
     redirect: "manual"
   });
+  onProgress?.();
   const head = {
     status: response.status,
     header: (name)=>response.headers.get(name) ?? undefined
@@ -54,12 +55,15 @@ async function exchange(fetch, endpoint, { method, path, headers, body, priority
   }
   const chunks = [];
   for(let length = 0, chunk; chunk = await read();){
+    onProgress?.();
     length += chunk.length;
     if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
     chunks.push(chunk);
   }
+  // A response without a URL has not come over a connection: a custom `fetch` has made it.
   return {
     ...head,
-    body: concatenate(chunks)
+    body: concatenate(chunks),
+    mayBeCut: Boolean(response.url) && !isDelimited(head.header)
   };
 }

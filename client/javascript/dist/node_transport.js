@@ -2,9 +2,10 @@
 // HTTP/1.1 by `node:http`. Node's `fetch` takes several times the CPU time, takes no certificates, and blocks ports.
 import { concatenate, NO_BYTES } from "./bytes.js";
 import { InvalidArgumentError } from "./errors.js";
+import { NodeConnector } from "./node_connector.js";
 import { NodePool } from "./node_pool.js";
 import { Failure } from "./response.js";
-import { RESPONSE_BYTES_MAX } from "./transport.js";
+import { isDelimited, PIECE_BYTES, RESPONSE_BYTES_MAX, splitZone } from "./transport.js";
 export function nodeTransport(endpoints, pem) {
   // No import: a bundler for browsers would look for the modules.
   if (!globalThis.process?.getBuiltinModule) {
@@ -12,7 +13,7 @@ export function nodeTransport(endpoints, pem) {
   }
   const routes = new Map(endpoints.map((endpoint)=>[
       endpoint,
-      createRoute(new URL(endpoint), pem)
+      createRoute(endpoint, pem)
     ]));
   return {
     mayResend: false,
@@ -20,24 +21,27 @@ export function nodeTransport(endpoints, pem) {
     close: ()=>routes.forEach(({ pool })=>pool.close())
   };
 }
-function createRoute(url, pem) {
+function createRoute(endpoint, pem) {
+  const [unzoned, zone] = splitZone(endpoint);
+  const url = new URL(unzoned);
   const hasTls = url.protocol === "https:";
   const http = hasTls ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
   const { Buffer } = process.getBuiltinModule("node:buffer");
   const authority = url.host;
-  const host = url.hostname.replace(/^\[|\]$/g, "");
+  const host = url.hostname.replace(/^\[|\]$/g, "") + zone;
   const port = Number(url.port || (hasTls ? 443 : 80));
-  const pool = new NodePool(url.protocol, hasTls ? tlsConnector(host, port, pem) : plainConnector(host, port));
+  const connector = new NodeConnector(host, port, hasTls, pem);
+  const pool = new NodePool(url.protocol, ()=>connector.connect());
   const agent = pool;
   const base = url.pathname.replace(/\/$/, "");
-  const send = ({ method, path, body, headers: given, isStreamed })=>{
-    // Node writes a flat list as it is, which costs less than an object.
-    const headers = [
-      "host",
-      authority
-    ];
-    for(const name in given)headers.push(name, given[name]);
-    if (method === "POST") headers.push("content-length", String(Buffer.byteLength(body ?? "")));
+  const send = (given)=>{
+    const { method, path, body = "" } = given;
+    // A flat list would cost less, but tracers that wrap `http.request` copy the headers as an object.
+    const headers = {
+      host: authority,
+      ...given.headers
+    };
+    if (method === "POST") headers["content-length"] = String(Buffer.byteLength(body));
     const request = http.request({
       agent,
       host,
@@ -47,12 +51,14 @@ function createRoute(url, pem) {
       headers
     });
     const response = new Promise((resolve, reject)=>{
-      request.on("error", reject).on("response", (message)=>receive(message, isStreamed, resolve, reject));
+      request.on("error", reject).on("response", (message)=>receive(message, given, resolve, reject));
     });
-    request.end(body);
+    if (body.length > PIECE_BYTES) writeInPieces(request, Buffer.from(body), given.onProgress);
+    else request.end(body);
     return {
       response,
-      cancel: ()=>void request.destroy()
+      cancel: ()=>void request.destroy(),
+      isUnsent: ()=>connector.isUnconnected(request.socket)
     };
   };
   return {
@@ -60,7 +66,16 @@ function createRoute(url, pem) {
     send
   };
 }
-function receive(message, isStreamed, resolve, reject) {
+function writeInPieces(request, bytes, onProgress) {
+  if (bytes.length <= PIECE_BYTES) return void request.end(bytes);
+  request.write(bytes.subarray(0, PIECE_BYTES), (error)=>{
+    if (error) return;
+    onProgress?.();
+    writeInPieces(request, bytes.subarray(PIECE_BYTES), onProgress);
+  });
+}
+function receive(message, { isStreamed, onProgress }, resolve, reject) {
+  onProgress?.();
   const status = message.statusCode;
   const header = (name)=>findHeader(message.rawHeaders, name);
   message.on("error", reject);
@@ -83,43 +98,23 @@ function receive(message, isStreamed, resolve, reject) {
   const chunks = [];
   let length = 0;
   message.on("data", (chunk)=>{
+    onProgress?.();
     length += chunk.length;
     if (length > RESPONSE_BYTES_MAX) reject(Failure.invalid("is too large"));
     else chunks.push(chunk);
   });
-  message.on("end", ()=>resolve({
+  message.on("end", ()=>{
+    const body = chunks.length === 1 ? chunks[0] : concatenate(chunks);
+    resolve({
       status,
       header,
-      body: chunks.length === 1 ? chunks[0] : concatenate(chunks)
-    }));
+      body,
+      mayBeCut: !isDelimited(header)
+    });
+  });
 }
 /** Searches names and values in turn. `message.headers` would build an object of all. */ function findHeader(raw, name) {
   for(let index = 0; index < raw.length; index += 2){
     if (raw[index].length === name.length && raw[index].toLowerCase() === name) return raw[index + 1];
-  }
-}
-function plainConnector(host, port) {
-  return ()=>process.getBuiltinModule("node:net").connect({
-      host,
-      port
-    });
-}
-function tlsConnector(host, port, pem) {
-  const servername = process.getBuiltinModule("node:net").isIP(host) ? undefined : host;
-  const options = {
-    host,
-    port,
-    servername,
-    secureContext: pem && secureContext(pem)
-  };
-  return ()=>process.getBuiltinModule("node:tls").connect(options);
-}
-function secureContext(pem) {
-  try {
-    return process.getBuiltinModule("node:tls").createSecureContext(pem);
-  } catch (cause) {
-    throw new InvalidArgumentError(`The option tls is invalid: ${cause.message}`, {
-      cause
-    });
   }
 }

@@ -1,6 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type Integer, type Value } from "./arguments.js";
 import { type Entry } from "./entry.js";
+import { type Problem } from "./errors.js";
 import { type Bounds, type Page, type VersionedRange } from "./range.js";
 import type { HttpResponse } from "./transport.js";
 /** A session, or its id. */
@@ -78,6 +79,8 @@ export interface Operations {
     readonly reads?: readonly Read[];
     readonly writes?: readonly Write[];
 }
+/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */
+export declare const IS_PLANNED: unique symbol;
 /** A committed transaction. */
 export interface Committed {
     /** `undefined` if the transaction has needed no request. */
@@ -103,7 +106,11 @@ export interface EncodedOperations {
     readonly readCount: number;
     /** The key whose shard keeps the outcome. */
     readonly home: string;
+    /** Returns the key that an error concerns: that of the operation which the server blames, or else the only one. */
+    readonly keyOf: (problem: Problem | undefined) => string | undefined;
 }
 export declare function sessionId(session: unknown): string;
 export declare function encodeOperations(operations: Operations): EncodedOperations;
+/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */
+export declare function warnOfZeroBound({ checks, writes }: Operations): void;
 export declare function readCommitted(response: HttpResponse, { readCount }: EncodedOperations): Committed;

@@ -6,6 +6,8 @@ import { entryOfRow } from "./entry.js";
 import { InvalidArgumentError } from "./errors.js";
 import { pageOfRow } from "./range.js";
 import { Failure, readJson } from "./response.js";
+import { warnOnce } from "./warnings.js";
+/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */ export const IS_PLANNED = Symbol("is planned");
 const encodeKey = (key)=>JSON.stringify(checkKey(key));
 /** The name of each field in JSON, and the function that checks and encodes it. The server checks their combinations. */ const FIELDS = {
   op: [
@@ -146,12 +148,36 @@ export function encodeOperations(operations) {
   for (const write of writes){
     if (write.key === undefined) checkDefined(write, TARGET);
   }
+  const home = homeOf(checks, reads, writes);
+  const keyOf = (problem)=>blamedKey({
+      checks,
+      reads,
+      writes
+    }, problem);
   return {
     members,
     hasWrites: writes.length > 0,
     readCount: reads.length,
-    home: homeOf(checks, reads, writes)
+    home,
+    keyOf
   };
+}
+function blamedKey(lists, problem) {
+  const [, list, index] = /^(checks|reads|writes)\[(\d+)\]/.exec(String(problem?.at)) ?? [];
+  if (list) return lists[list][Number(index)]?.key;
+  if (problem?.failed?.length) return problem.failed[0].key;
+  const keys = new Set(Object.values(lists).flat().map(({ key })=>key));
+  return keys.size === 1 ? [
+    ...keys
+  ][0] : undefined;
+}
+/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */ export function warnOfZeroBound({ checks = [], writes = [] }) {
+  for (const check of checks){
+    if (!("atLeast" in check) || Number(check.atLeast) !== 0) continue;
+    const write = writes.find((write)=>write.op === "add" && write.key === check.key);
+    if (!write || !("number" in write) || write.number >= 0) continue;
+    warnOnce("bound of zero", `the checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` + `Check atLeast: ${-write.number}.`);
+  }
 }
 function encodeRows(rows, names) {
   let list = "";
@@ -165,6 +191,11 @@ function encodeRow(row, names) {
     const given = row[field];
     // An older server does not know `keep_ttl`, not even as false.
     if (given === undefined || field === "keepTtl" && !given) continue;
+    // The server takes only keys as bounds. An empty prefix also makes a range without a lower bound.
+    if (field === "start" && given === "") {
+      if (row.prefix === undefined) members += `${members && ","}"prefix":""`;
+      continue;
+    }
     const [name, encode] = FIELDS[field];
     members += `${members && ","}"${name}":${encode(given)}`;
   }

@@ -3,7 +3,7 @@ import { type Entry, type Row } from "./entry.js";
 /** The keys that have the prefix and lie within the bounds. */
 export interface KeyRange {
     readonly prefix?: string;
-    /** The inclusive lower bound. */
+    /** The inclusive lower bound. The empty string precedes all keys. */
     readonly start?: string;
     /** The exclusive upper bound. */
     readonly end?: string;

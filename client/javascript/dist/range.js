@@ -23,7 +23,7 @@ export function toRange(selection) {
   const { prefix = "", start, end } = selection;
   return {
     prefix: checkPrefix(prefix),
-    ...start !== undefined && {
+    ...start !== undefined && start !== "" && {
       start: checkKey(start)
     },
     ...end !== undefined && {

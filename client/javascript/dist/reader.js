@@ -25,8 +25,18 @@ export const PAGE_FIELDS = [
   }
   /** Returns the entry of `key`, or `null` if it has no value. */ async get(key, options, ...rest) {
     checkNoMore(rest);
-    const read = (response)=>new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
-    return await this.#readKey("GET", key, signalOf(options), read);
+    const read = (response)=>{
+      const version = readVersion(response);
+      return response.mayBeCut ? undefined : new Entry(key, new Uint8Array(response.body), version, readTtl(response));
+    };
+    const entry = await this.#readKey("GET", key, signalOf(options), read);
+    if (entry !== undefined) return entry;
+    // A proxy has hidden the end of the value. A page is JSON, in which a cut shows.
+    const [first] = (await this.page(key, {
+      ...options,
+      limit: 1
+    })).entries;
+    return first?.key === key ? first : null;
   }
   /** Returns the bytes of `key`, or `null` if it has no value. */ async getValue(key, options, ...rest) {
     checkNoMore(rest);
@@ -130,7 +140,8 @@ export const PAGE_FIELDS = [
       method,
       path,
       signal,
-      read
+      read,
+      keyOf: ()=>key
     }).catch(onCode("key_not_found", null));
   }
   async #readRange(route, range, options, limitMax, delimiters = []) {

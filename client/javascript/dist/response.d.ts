@@ -5,7 +5,9 @@ export declare const RECEIPT_HEADER = "trandb-receipt";
 interface FailureDetails extends ErrorDetails {
     /** Whether the request may have taken effect, or may yet. */
     readonly isOpen: boolean;
-    /** Whether a retry may succeed. */
+    /** Whether no byte of the request has left, so that not even a proxy has a copy. */
+    readonly isUnsent?: boolean;
+    /** Whether a retry at the same endpoint may succeed. */
     readonly isTransient: boolean;
     /** Whether another endpoint may do better. */
     readonly blamesEndpoint: boolean;
@@ -16,8 +18,9 @@ interface FailureDetails extends ErrorDetails {
 export declare class Failure extends Error {
     readonly details: FailureDetails;
     constructor(message: string, details: FailureDetails);
-    static unanswered(message: string, cause?: unknown): Failure;
-    static ofNetwork(cause: unknown): Failure;
+    /** `isUnsent` says that the transport has sent no byte of the request. */
+    static unanswered(message: string, isUnsent?: boolean): Failure;
+    static ofNetwork(cause: unknown, isUnsent?: boolean): Failure;
     static invalid(what: string, cause?: unknown): Failure;
     static ofProblem(problem: Problem, retryAfterMs?: number, receipt?: string): Failure;
     /** Reads a response that is no success. */

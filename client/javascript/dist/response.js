@@ -2,7 +2,7 @@
 // Interprets responses by the API's contract.
 import { decodeUtf8 } from "./bytes.js";
 import { ConflictError, TranDBError, UnavailableError } from "./errors.js";
-import { describeNetworkError, isConnectFailure } from "./runtime.js";
+import { describeNetworkError, isCertificateFailure, isConnectFailure } from "./runtime.js";
 export const RECEIPT_HEADER = "trandb-receipt";
 /** The statuses of proxies whose backend is down or overloaded. */ const TRANSIENT_STATUSES = [
   408,
@@ -24,16 +24,26 @@ export const RECEIPT_HEADER = "trandb-receipt";
     super(message);
     this.details = details;
   }
-  static unanswered(message, cause) {
+  /** `isUnsent` says that the transport has sent no byte of the request. */ static unanswered(message, isUnsent = false) {
     return new Failure(message, {
-      cause,
-      isOpen: !isConnectFailure(cause),
+      isOpen: !isUnsent,
+      isUnsent,
       isTransient: true,
       blamesEndpoint: true
     });
   }
-  static ofNetwork(cause) {
-    return cause instanceof Failure ? cause : Failure.unanswered(describeNetworkError(cause), cause);
+  static ofNetwork(cause, isUnsent = false) {
+    if (cause instanceof Failure) return cause;
+    const isRefused = isCertificateFailure(cause);
+    const isOpen = !isUnsent && !isRefused && !isConnectFailure(cause);
+    const details = {
+      cause,
+      isOpen,
+      isUnsent,
+      isTransient: !isRefused,
+      blamesEndpoint: true
+    };
+    return new Failure(describeNetworkError(cause), details);
   }
   static invalid(what, cause) {
     return new Failure(`the response ${what}`, {

@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { Endpoints } from "./endpoints.js";
-import { TranDBError } from "./errors.js";
+import { type Problem, TranDBError } from "./errors.js";
 import { Failure } from "./response.js";
 import type { Settings } from "./settings.js";
 import { type Moment } from "./time.js";
@@ -12,6 +12,8 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
     readonly firstSent?: Moment;
     /** Receives the response of each attempt, whatever its status. */
     readonly onResponse?: (response: HttpResponse) => void;
+    /** Returns the key that the message of a failure names. */
+    readonly keyOf?: (problem: Problem | undefined) => string | undefined;
     /** Reads a successful response. */
     readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
@@ -20,16 +22,20 @@ type Success<T> = {
     readonly response: HttpResponse;
     readonly failure?: undefined;
 };
+/** The end of a call without a success. */
+export interface Failed {
+    readonly failure: Failure;
+    readonly message: string;
+    /** `false` if no attempt has sent a byte. */
+    readonly wasSent: boolean;
+}
 /** The end of a call. */
 export type Result<T> = {
     /** Whether any failed attempt may have taken effect, or may yet. */
     readonly isOpen: boolean;
     /** Whether any attempt took so long that a proxy may have left a copy at another node. */
     readonly wasSlow: boolean;
-} & (Success<T> | {
-    readonly failure: Failure;
-    readonly message: string;
-});
+} & (Success<T> | Failed);
 /** The endpoints of a client, and its calls in progress. */
 export declare class Sender {
     #private;

@@ -2,6 +2,7 @@
 // One call: attempts at the endpoints in turn, until a response or a final failure.
 import { Endpoints } from "./endpoints.js";
 import { TranDBError, UnavailableError } from "./errors.js";
+import { maySucceedLater, summarize } from "./failed_attempts.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { blameProxy, needsProbe, PROBE } from "./proxy.js";
 import { Failure, readNothing } from "./response.js";
@@ -65,17 +66,23 @@ const RETRY_AFTER_MS_MAX = 5000;
     const { settings, endpoints } = this;
     const { signal, firstSent, attemptTimeoutMs = settings.attemptTimeoutMs, retries = settings.retries } = call;
     const deadline = now() + (call.timeoutMs ?? settings.timeoutMs);
+    const mustEnd = ()=>signal?.aborted || now() >= deadline || firstSent && !mayRepeat(firstSent);
     const tried = [];
+    const failed = [];
     let untried = settings.endpoints.length - 1;
     let isOpen = false;
     let wasSlow = false;
-    let lastProblem;
-    for(let attempts = 1, retry = 0;; attempts++){
+    for(let retry = 0;;){
       const endpoint = endpoints.choose(tried);
-      const limitMs = Math.min(attemptTimeoutMs, deadline - now());
-      const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
+      const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
+      const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
+      const { authorization } = settings.token;
       const sentAt = moment();
-      const outcome = await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
+      let outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
+      if (isUnauthorized(outcome) && settings.token.renew(authorization) && !mustEnd()) {
+        outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
+      }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
         this.#recordResponse(endpoint);
@@ -88,51 +95,58 @@ const RETRY_AFTER_MS_MAX = 5000;
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
+      failed.push({
+        endpoint,
+        failure: outcome
+      });
       // A response that is not from TranDB ends this call, and later calls go elsewhere.
       if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
       else if (!isTransient) this.#recordResponse(endpoint);
-      if (problem) lastProblem = outcome;
-      const message = (problem ? "" : `${endpoint}: `) + outcome.message + (lastProblem && !problem ? `; another attempt got ${lastProblem.message}` : "") + (attempts > 1 ? ` (after ${attempts} attempts)` : "");
-      const failed = {
-        failure: outcome,
-        message,
-        isOpen,
-        wasSlow
-      };
-      if (!isTransient || signal?.aborted) return failed;
+      if (!isTransient && !blamesEndpoint || signal?.aborted) break;
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) + Math.min(retryAfterMs, RETRY_AFTER_MS_MAX);
-        if (retry++ >= retries || now() + delayMs >= deadline) return failed;
+        if (!maySucceedLater(failed) || retry++ >= retries || now() + delayMs >= deadline) break;
         await sleep(delayMs, signal);
       }
-      if (signal?.aborted || now() >= deadline || firstSent && !mayRepeat(firstSent)) return failed;
+      if (mustEnd()) break;
     }
+    const wasSent = failed.some(({ failure })=>!failure.details.isUnsent);
+    return {
+      ...summarize(failed, call.keyOf?.(failed.at(-1).failure.details.problem)),
+      isOpen,
+      wasSlow,
+      wasSent
+    };
   }
   #recordResponse(endpoint) {
     this.#lastResponseAt = now();
     this.endpoints.restore(endpoint);
   }
-  async #probeAndAttempt(call, endpoint, timeoutMs) {
-    const deadline = now() + timeoutMs;
-    const probe = await this.#attempt({
+  #attemptAt(call, endpoint, silenceMs, deadline) {
+    return needsProbe(call) && !this.#probed.has(endpoint) ? this.#probeAndAttempt(call, endpoint, silenceMs, deadline) : this.#attempt(call, endpoint, silenceMs, deadline);
+  }
+  async #probeAndAttempt(call, endpoint, silenceMs, deadline) {
+    const probeCall = {
       ...PROBE,
       signal: call.signal,
       read: readNothing
-    }, endpoint, timeoutMs);
+    };
+    const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
     if (probe instanceof Failure) {
-      const { isTransient, code, problem } = probe.details;
-      if (isTransient || code === "proxy_changes_path") return probe;
+      const { isTransient, blamesEndpoint, code, problem } = probe.details;
+      if (isTransient || blamesEndpoint || code === "proxy_changes_path") return probe;
       if (problem?.code === "route_not_found") this.#probed.add(endpoint);
     }
-    return await this.#attempt(call, endpoint, deadline - now());
+    return await this.#attempt(call, endpoint, silenceMs, deadline);
   }
-  /** Ends on time even if a custom `fetch` ignores its signal. */ #attempt(call, endpoint, timeoutMs) {
+  /** Ends after `silenceMs` without progress, or at `deadline`, even if a custom `fetch` ignores its signal. */ #attempt(call, endpoint, silenceMs, deadline) {
     return new Promise((resolve)=>{
-      const pending = this.transport.send(endpoint, this.#toRequest(call));
+      let progressAt;
+      const pending = this.transport.send(endpoint, this.#toRequest(call, ()=>progressAt = now()));
       let detach = ()=>{};
       const end = (outcome)=>{
         cancelTimer();
@@ -141,28 +155,40 @@ const RETRY_AFTER_MS_MAX = 5000;
         // The body of a server's error was read, so its connection can be used again.
         if (outcome instanceof Failure && (call.isStreamed || !outcome.details.problem)) pending.cancel();
       };
-      const cancelTimer = startTimer(timeoutMs, ()=>{
-        end(Failure.unanswered(`no response within ${Math.round(timeoutMs)} ms`));
-      });
-      if (call.signal) detach = onAbort(call.signal, ()=>end(Failure.unanswered("the call was cancelled")));
-      interpret(call, pending.response, endpoint).then(end, (error)=>end(Failure.ofNetwork(error)));
+      const giveUp = (message)=>end(Failure.unanswered(message, pending.isUnsent?.()));
+      const onTimer = ()=>{
+        const time = `${Math.round(silenceMs)} ms`;
+        if (progressAt === undefined) giveUp(`no ${pending.isUnsent?.() ? "connection" : "response"} within ${time}`);
+        else if (now() >= progressAt + silenceMs) giveUp(`the transfer has stood still for ${time}`);
+        else if (now() >= deadline) giveUp("the transfer has not ended within the call's timeoutMs");
+        else cancelTimer = startTimer(Math.min(progressAt + silenceMs, deadline) - now(), onTimer);
+      };
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      if (call.signal) detach = onAbort(call.signal, ()=>giveUp("the call was cancelled"));
+      interpret(call, pending.response, endpoint).then(end, (error)=>end(Failure.ofNetwork(error, pending.isUnsent?.())));
     });
   }
-  #toRequest({ method, path, body, priority, isStreamed, headers: given }) {
+  #toRequest(call, onProgress) {
+    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { authorization } = this.settings.token;
     const headers = given ? {
       ...given
     } : {};
     if (method === "POST") headers["content-type"] = "application/json";
-    if (this.settings.authorization) headers.authorization = this.settings.authorization;
+    if (authorization) headers.authorization = authorization;
     return {
       method,
       path,
       body,
       priority,
       isStreamed,
-      headers
+      headers,
+      onProgress
     };
   }
+}
+function isUnauthorized(outcome) {
+  return outcome instanceof Failure && outcome.details.problem?.status === 401;
 }
 /** Rejects only if no response arrives. */ async function interpret(call, pending, endpoint) {
   const response = await pending;
@@ -177,7 +203,9 @@ const RETRY_AFTER_MS_MAX = 5000;
       response
     };
   } catch (error) {
-    return error instanceof Failure ? error : Failure.invalid("is not valid for this request", error);
+    if (error instanceof Failure) return error;
+    if (response.mayBeCut && error instanceof SyntaxError) return Failure.unanswered("the response was cut off");
+    return Failure.invalid("is not valid for this request", error);
   }
 }
 export function closedError() {

@@ -1,4 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { Token } from "./token.js";
 /** The part of `fetch` that the client needs. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
 /** Certificates in PEM, for Node and Deno. A browser uses those of its own settings. */
@@ -14,11 +15,13 @@ export interface TlsOptions {
 export interface ClientOptions {
     /** The token, for servers with `--tokens`. */
     readonly token?: string;
+    /** In place of `token`, in Node and Deno: the path of its file. The file is read again if the token is refused. */
+    readonly tokenFile?: string;
     /** With it, an endpoint without a scheme means `https`. */
     readonly tls?: TlsOptions;
     /** The time of a call with all its attempts: 10,000 by default, at most 300,000. */
     readonly timeoutMs?: number;
-    /** The time of one attempt, after which the next endpoint is tried: 40 % of `timeoutMs` by default. */
+    /** The time without progress after which an attempt ends: 40 % of `timeoutMs` by default. */
     readonly attemptTimeoutMs?: number;
     /** The retries of a call after a delay: 5 by default. Before them each endpoint is tried once. */
     readonly retries?: number;
@@ -37,7 +40,7 @@ export interface ClientOptions {
 export interface Settings {
     /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
     readonly endpoints: readonly string[];
-    readonly authorization: string | undefined;
+    readonly token: Token;
     readonly timeoutMs: number;
     readonly attemptTimeoutMs: number;
     readonly retries: number;

@@ -1,10 +1,13 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { checkCount, checkFields } from "./arguments.js";
 import { InvalidArgumentError } from "./errors.js";
+import { Token } from "./token.js";
+import { splitZone } from "./transport.js";
 /** A write and the resolution of its outcome must end within the ten minutes for which that is kept. */ const TIMEOUT_MS_MAX = 300_000;
 export function toSettings(endpoints, options) {
   checkFields(options, [
     "token",
+    "tokenFile",
     "tls",
     "timeoutMs",
     "attemptTimeoutMs",
@@ -13,16 +16,17 @@ export function toSettings(endpoints, options) {
     "fetch",
     "mayResend"
   ]);
-  const list = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-  if (!Array.isArray(list) || list.length === 0) {
-    throw new InvalidArgumentError('A client needs at least one endpoint, such as "127.0.0.1:8080".');
+  const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+  const list = Array.isArray(given) ? given.map((endpoint)=>String(endpoint).trim()).filter(Boolean) : [];
+  if (list.length === 0) {
+    throw new InvalidArgumentError('A client needs at least one endpoint, such as "127.0.0.1:8080". Without the argument it reads TRANDB_ENDPOINT.');
   }
   const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
   return {
     endpoints: [
-      ...new Set(list.map((endpoint)=>toBaseUrl(String(endpoint).trim(), options.tls !== undefined)))
+      ...new Set(list.map((endpoint)=>toBaseUrl(endpoint, options.tls !== undefined)))
     ],
-    authorization: options.token === undefined ? undefined : toAuthorization(options.token),
+    token: new Token(options.token, options.tokenFile),
     timeoutMs,
     attemptTimeoutMs: checkCount("attemptTimeoutMs", options.attemptTimeoutMs ?? Math.ceil(timeoutMs * 0.4), 1),
     retries: checkCount("retries", options.retries ?? 5, 0),
@@ -35,9 +39,10 @@ function toBaseUrl(endpoint, hasTls) {
   const invalid = (why)=>new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
   const hasScheme = endpoint.includes("://");
   if (!hasScheme && !/:\d+\/?$/.test(endpoint)) throw invalid("write host:port, or a URL");
+  const [unzoned, zone] = splitZone(endpoint);
   let url;
   try {
-    url = new URL(hasScheme ? endpoint : `${hasTls ? "https" : "http"}://${endpoint}`);
+    url = new URL(hasScheme ? unzoned : `${hasTls ? "https" : "http"}://${unzoned}`);
   } catch  {
     throw invalid("its host or port is invalid");
   }
@@ -45,9 +50,5 @@ function toBaseUrl(endpoint, hasTls) {
   if (hasTls && url.protocol === "http:") throw invalid("the option tls needs https");
   if (url.href !== url.origin + url.pathname) throw invalid("it has a query or a fragment");
   if (!url.pathname.endsWith("/")) throw invalid("the path of a gateway must end with a slash");
-  return url.href.slice(0, -1);
-}
-function toAuthorization(token) {
-  if (typeof token === "string" && /^[!-~]+$/.test(token.trim())) return `Bearer ${token.trim()}`;
-  throw new InvalidArgumentError("A token is a string of visible ASCII characters.");
+  return url.href.slice(0, -1).replace("]", `${zone}]`);
 }

@@ -19,6 +19,7 @@ import { createInterface } from "node:readline";
 import { checkFields } from "./arguments.js";
 import { Client } from "./client.js";
 import { Failure } from "./response.js";
+import { Token } from "./token.js";
 import { createTransport, WRAP_TRANSPORT } from "./transport_choice.js";
 const START_TIMEOUT_MS = 60_000;
 const LOG_LINES_MAX = 20;
@@ -143,11 +144,11 @@ _computedKey = Symbol.asyncDispose;
       "reload"
     ]);
     this.#faults.length = 0;
-    const { token } = this.#options;
+    const { authorization } = new Token(this.#options.token, this.#options.tokenFile);
     const headers = {
       "content-type": "application/json",
-      ...token && {
-        authorization: `Bearer ${token.trim()}`
+      ...authorization && {
+        authorization
       }
     };
     const { send, close } = createTransport([

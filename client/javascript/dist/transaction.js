@@ -3,6 +3,7 @@
 // them, if everything that was read is unchanged.
 import { checkCount, checkFields, checkKey, checkNoMore, toInteger, toKeys, toOwnBytes, toTtl } from "./arguments.js";
 import { ignoreLostResult } from "./committer.js";
+import { beginDraft, endDraft } from "./dropped_transactions.js";
 import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.js";
 import { fromJson, toJson } from "./json.js";
 import { sessionId } from "./operations.js";
@@ -26,6 +27,8 @@ export class Transaction {
   #client;
   #options;
   #stateUntilEnd = new TransactionState();
+  /** Whether `client.transaction` ends it, so that it cannot be dropped. */ #isManaged = false;
+  #draft;
   #pendingReads = 0;
   #wasUsedAfterEnd = false;
   /** The commit, while it is under way. */ #committing;
@@ -136,9 +139,11 @@ export class Transaction {
   }
   /** Deletes the keys that a range has at the commit, up to 10,000. */ deleteRange(range, options = {}, ...rest) {
     checkNoMore(rest);
-    this.#state.deleteRange(toDeletedRange(range, checkFields(options, [
+    const deleted = toDeletedRange(range, checkFields(options, [
       "all"
-    ]).all));
+    ]).all);
+    this.#state.deleteRange(deleted);
+    this.#recordWrite(deleted);
   }
   /** Like `client.add`. It reads nothing, so it causes no conflict. */ add(key, amount = 1, options, ...rest) {
     checkNoMore(rest);
@@ -248,6 +253,7 @@ export class Transaction {
   }
   /** Ends the transaction without writing. */ rollback() {
     this.#stateUntilEnd = undefined;
+    if (this.#draft) endDraft(this.#draft);
   }
   get #state() {
     if (this.#stateUntilEnd) return this.#stateUntilEnd;
@@ -256,6 +262,13 @@ export class Transaction {
   }
   #addStep(key, step) {
     this.#state.addStep(checkKey(key), step);
+    if (step.op !== "require") this.#recordWrite(key);
+  }
+  #recordWrite(target) {
+    if (!this.#isManaged) this.#draft ??= beginDraft(this, {
+      client: this.#client,
+      target
+    });
   }
   #require(key, condition) {
     this.#addStep(key, {
@@ -282,6 +295,7 @@ export class Transaction {
     return await commitState(this.#client, state, options);
   }
   /** Runs `work` and commits. Returns the conflict if the run has lost a race. */ async #runOnce(work) {
+    this.#isManaged = true;
     let value;
     try {
       value = await work(this);

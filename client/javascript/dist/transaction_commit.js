@@ -3,6 +3,7 @@
 import { checkId } from "./arguments.js";
 import { earlierCallError } from "./committer.js";
 import { ConflictError, TranDBError, UnmetConditionError } from "./errors.js";
+import { IS_PLANNED } from "./operations.js";
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ export async function commitState(client, state, options) {
   const { id, signal } = options;
   if (id !== undefined) checkId(id);
@@ -29,10 +30,12 @@ import { ConflictError, TranDBError, UnmetConditionError } from "./errors.js";
     };
   }
   try {
-    const committed = await client.commit({
+    const operations = {
       checks: reads.concat(conditions),
-      writes
-    }, options);
+      writes,
+      [IS_PLANNED]: true
+    };
+    const committed = await client.commit(operations, options);
     state.completeResults(committed);
     return committed;
   } catch (error) {

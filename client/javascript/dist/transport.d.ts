@@ -1,6 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 /** The largest response or event: all values that a transaction returns, fully escaped. */
 export declare const RESPONSE_BYTES_MAX: number;
+/** A longer body is sent in pieces of this size, so that its progress shows. */
+export declare const PIECE_BYTES: number;
 /** A request, without its endpoint. */
 export interface HttpRequest {
     readonly method: string;
@@ -13,6 +15,8 @@ export interface HttpRequest {
     readonly priority?: "high" | "low";
     /** Whether a response with the status 200 has a `stream` in place of its `body`. */
     readonly isStreamed?: boolean;
+    /** Called when bytes of the response arrive, or the connection has taken a piece of a long body. */
+    readonly onProgress?: () => void;
 }
 /** A response that has arrived. */
 export interface HttpResponse {
@@ -22,6 +26,8 @@ export interface HttpResponse {
     /** It may share its memory with other bytes, so a caller of the client gets a copy. */
     readonly body: Uint8Array;
     readonly stream?: BodyStream;
+    /** Whether nothing but the end of the connection may have ended the body. A cut then looks like its end. */
+    readonly mayBeCut?: boolean;
 }
 /** A body that is still arriving. */
 export interface BodyStream {
@@ -34,6 +40,8 @@ export interface PendingRequest {
     readonly response: Promise<HttpResponse>;
     /** Closes the connection, unless the whole response has arrived. */
     cancel(): void;
+    /** Returns `true` if no byte of the request has left. Only the transport of Node can tell. */
+    isUnsent?(): boolean;
 }
 /** The connections of a client. */
 export interface Transport {
@@ -42,6 +50,10 @@ export interface Transport {
     send(endpoint: string, request: HttpRequest): PendingRequest;
     close(): void;
 }
+/** Returns whether the headers say where the body ends. */
+export declare function isDelimited(header: HttpResponse["header"]): boolean;
+/** Splits the zone off an endpoint such as `http://[fe80::1%eth0]:8080`, since `URL` refuses it. */
+export declare function splitZone(endpoint: string): [endpoint: string, zone: string];
 /** Certificates as text. */
 export type Pem = {
     readonly [name in "ca" | "cert" | "key"]?: string;

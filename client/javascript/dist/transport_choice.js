@@ -7,6 +7,7 @@ import { InvalidArgumentError } from "./errors.js";
 import { fetchTransport } from "./fetch_transport.js";
 import { nodeTransport } from "./node_transport.js";
 import { isDeno, isNode } from "./runtime.js";
+import { splitZone } from "./transport.js";
 /** The private option by which the test double injects its faults. */ export const WRAP_TRANSPORT = Symbol("wrap transport");
 export function createTransport(endpoints, options) {
   const chosen = choose(endpoints, options);
@@ -18,13 +19,15 @@ export function createTransport(endpoints, options) {
 }
 function choose(endpoints, { fetch: custom, tls }) {
   const pem = tls && toPem(tls);
+  if (!custom && !isDeno && (pem || isNode && "getBuiltinModule" in process)) return nodeTransport(endpoints, pem);
+  if (endpoints.some((endpoint)=>splitZone(endpoint)[1])) {
+    throw new InvalidArgumentError("An address with a zone needs Node, and no custom fetch.");
+  }
   if (custom) {
     if (pem) throw new InvalidArgumentError("A custom fetch has its own certificates: leave out the option tls.");
     return fetchTransport(custom);
   }
-  if (isDeno) return denoTransport(pem);
-  if (pem || isNode && "getBuiltinModule" in process) return nodeTransport(endpoints, pem);
-  return fetchTransport((url, init)=>fetch(url, init));
+  return isDeno ? denoTransport(pem) : fetchTransport((url, init)=>fetch(url, init));
 }
 /** Returns `undefined` if the options have no certificate. */ function toPem(tls) {
   checkFields(tls, [

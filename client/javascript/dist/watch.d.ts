@@ -39,7 +39,7 @@ export declare class Change {
     /** The value of a put, unless it exceeds 64 KiB. */
     readonly value: Uint8Array | undefined;
     constructor(row: ChangeRow);
-    /** The `value` as UTF-8. */
+    /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */
     get text(): string | undefined;
 }
 /** The keys of a watch. */

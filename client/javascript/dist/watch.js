@@ -1,8 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey, _computedKey1;
 import { checkFields } from "./arguments.js";
-import { decodeUtf8 } from "./bytes.js";
-import { valueOfRow } from "./entry.js";
+import { textOf, valueOfRow } from "./entry.js";
 import { TranDBError } from "./errors.js";
 import { EventStream } from "./event_stream.js";
 import { Failure } from "./response.js";
@@ -21,8 +20,8 @@ import { backoffMs, childController, onAbort, sleep } from "./time.js";
     this.size = row.size;
     this.value = valueOfRow(row);
   }
-  /** The `value` as UTF-8. */ get text() {
-    return this.value && decodeUtf8(this.value);
+  /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */ get text() {
+    return this.value && textOf(this.key, this.value);
   }
 }
 const RECONNECT_DELAY_MS_MIN = 25;

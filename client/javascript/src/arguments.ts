@@ -2,6 +2,7 @@
 
 import { encodeUtf8, encodeUtf8Pooled } from "./bytes.ts";
 import { InvalidArgumentError } from "./errors.ts";
+import { warnOnce } from "./warnings.ts";
 
 /** A value to write. A string is stored as UTF-8. */
 export type Value = string | Uint8Array;
@@ -27,7 +28,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 const OPTION_TYPES = new Map([
   ...["all", "consistent", "exists", "initial", "keepAlive", "keepTtl", "mayResend", "reload", "reverse"]
     .map((name) => [name, "boolean"] as const),
-  ...["after", "ifVersion", "version"].map((name) => [name, "string"] as const),
+  ...["after", "ifVersion", "tokenFile", "version"].map((name) => [name, "string"] as const),
   ...["fetch", "onOutage"].map((name) => [name, "function"] as const),
 ]);
 
@@ -107,16 +108,13 @@ export function toInteger(number: unknown): bigint {
   throw new InvalidArgumentError(`${String(number)} is neither a safe integer nor a bigint of 64 bits.`);
 }
 
-let hasWarnedOfRounding = false;
-
 /** Checks a time to live. A fraction is rounded up, with one warning for the process. */
 export function toTtl(seconds: unknown): number {
   if (!(typeof seconds === "number" && seconds > 0 && seconds <= TTL_MAX)) {
     throw new InvalidArgumentError(`A ttl is a number of seconds from 1 to ${TTL_MAX}, not ${String(seconds)}.`);
   }
-  if (!Number.isInteger(seconds) && !hasWarnedOfRounding) {
-    hasWarnedOfRounding = true;
-    console.warn(`trandb: the ttl ${seconds} is rounded up to ${Math.ceil(seconds)}. Pass whole seconds.`);
+  if (!Number.isInteger(seconds)) {
+    warnOnce("rounded ttl", `the ttl ${seconds} is rounded up to ${Math.ceil(seconds)}. Pass whole seconds.`);
   }
   return Math.ceil(seconds);
 }

@@ -7,6 +7,7 @@ const NodeBuffer = isNode ? globalThis.Buffer : undefined;
 const encoder = new TextEncoder();
 // A leading byte order mark is part of the value.
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 
 /** The number of bytes that one call of `String.fromCharCode` gets as arguments. */
 const CHUNK_BYTES = 8192;
@@ -22,6 +23,15 @@ export function encodeUtf8Pooled(text: string): Uint8Array {
 
 export function decodeUtf8(bytes: Uint8Array): string {
   return NodeBuffer?.isBuffer(bytes) ? bytes.toString() : decoder.decode(bytes);
+}
+
+/** Like `decodeUtf8`, but returns `undefined` for invalid bytes. */
+export function decodeValidUtf8(bytes: Uint8Array): string | undefined {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch {
+    return undefined;
+  }
 }
 
 export function encodeBase64(bytes: Uint8Array): string {

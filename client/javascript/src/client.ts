@@ -1,7 +1,9 @@
 import { type CallOptions, checkFields, checkKey, checkNoMore, checkPrefix, signalOf, toTtl } from "./arguments.ts";
 import { Committer } from "./committer.ts";
 import type { Context } from "./context.ts";
+import { reportDraftsOf } from "./dropped_transactions.ts";
 import { Election } from "./election.ts";
+import { readEnvironment } from "./environment.ts";
 import { Lock, type LockOptions } from "./lock.ts";
 import { readJson } from "./response.ts";
 import { closedError, Sender, toQuery } from "./sender.ts";
@@ -32,9 +34,11 @@ export class Client extends Writer {
    * Creates a client, which connects with its first call.
    *
    * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. Calls take the
-   * endpoints in turn, and avoid one that has just failed.
+   * endpoints in turn, and avoid one that has just failed. Without this argument the client reads `TRANDB_ENDPOINT`,
+   * and the variables of the token and the certificates.
    */
-  constructor(endpoints: string | readonly string[], options: ClientOptions = {}) {
+  constructor(endpoints?: string | readonly string[], options: ClientOptions = {}) {
+    if (endpoints === undefined) [endpoints, options] = readEnvironment(options);
     const settings = toSettings(endpoints, options);
     const sender = new Sender(settings, createTransport(settings.endpoints, options));
     const committer = new Committer(sender);
@@ -54,10 +58,11 @@ export class Client extends Writer {
     ...rest: never[]
   ): Promise<T> {
     checkNoMore(rest);
-    return await Transaction.run(this, work, options, this.#context.sender.settings.timeoutMs);
+    const run = (tx: Transaction) => this.#committer.functions.runTransactionFunction(work, tx);
+    return await Transaction.run(this, run, options, this.#context.sender.settings.timeoutMs);
   }
 
-  /** Begins a transaction that the caller commits, and that is not run again. */
+  /** Begins a transaction that the caller commits or rolls back, and that is not run again. */
   begin(options: CallOptions = {}, ...rest: never[]): Transaction {
     checkNoMore(rest);
     return new Transaction(this, signalOf(options));
@@ -185,5 +190,6 @@ export class Client extends Writer {
     await Promise.all([sender.drain(), this.#staleSender.drain()]);
     await this.#committer.close();
     sender.transport.close();
+    reportDraftsOf(this);
   }
 }

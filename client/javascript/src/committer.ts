@@ -18,13 +18,16 @@ import {
   type Committed,
   type EncodedOperations,
   encodeOperations,
+  IS_PLANNED,
   type Operations,
   readCommitted,
+  warnOfZeroBound,
 } from "./operations.ts";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.ts";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.ts";
-import type { Call, Result, Sender } from "./sender.ts";
+import type { Call, Failed, Result, Sender } from "./sender.ts";
 import { type Moment, moment } from "./time.ts";
+import { TransactionFunctions } from "./transaction_functions.ts";
 import type { HttpResponse } from "./transport.ts";
 
 /** The options of every write. */
@@ -48,6 +51,7 @@ const FINAL_STATUSES = [404, 409, 422];
 
 /** The writes of a client. */
 export class Committer {
+  readonly functions: TransactionFunctions = new TransactionFunctions();
   readonly #sender: Sender;
   readonly #acknowledgements: Acknowledgements;
   readonly #unsettled = new UnsettledWrites();
@@ -59,6 +63,10 @@ export class Committer {
 
   async commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed> {
     const encoded = encodeOperations(operations);
+    if (encoded.hasWrites && !(IS_PLANNED in operations)) {
+      this.functions.inspectWrite(encoded.home);
+      warnOfZeroBound(operations);
+    }
     if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
     if (!encoded.hasWrites) return await this.#read(encoded, signal);
     for (let retry = 0;; retry++) {
@@ -127,7 +135,7 @@ export class Committer {
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
-    return { method: "POST", path: "/transactions", body, signal, firstSent, read };
+    return { method: "POST", path: "/transactions", body, signal, firstSent, read, keyOf: operations.keyOf };
   }
 
   async #write(operations: EncodedOperations, ownId?: string, signal?: AbortSignal): Promise<Committed> {
@@ -161,12 +169,12 @@ export class Committer {
   async #settle(
     id: string,
     call: Call<Committed>,
-    { failure, message, isOpen }: Result<Committed> & { failure: Failure },
+    { failure, message, isOpen, wasSent }: Result<Committed> & Failed,
     { id: ownId, signal }: WriteOptions,
   ): Promise<Committed> {
     const status = failure.details.problem?.status ?? 0;
     const isRefusedAlways = status >= 400 && status < 500 && status !== 408;
-    if (isOpen || (this.#sender.transport.mayResend && !isRefusedAlways)) {
+    if (isOpen || (this.#sender.transport.mayResend && wasSent && !isRefusedAlways)) {
       const committed = await this.#resolve(id, call, failure, message);
       if (committed) return committed;
       if (!signal?.aborted && failure.details.isTransient) {

@@ -1,22 +1,23 @@
 // The `fetch` of Deno, set up to behave as the transport of Node does.
 
+import { encodeUtf8 } from "./bytes.ts";
 import { sendByFetch } from "./fetch_transport.ts";
 import type { Fetch } from "./settings.ts";
-import type { Pem, Transport } from "./transport.ts";
+import { type HttpRequest, type Pem, PIECE_BYTES, type Transport } from "./transport.ts";
 
 export function denoTransport(pem: Pem | undefined): Transport {
   // They are created with their first request, since that needs the permission for the endpoint.
   const clients = new Map<string, Deno.HttpClient>();
-  const fetchAt = (endpoint: string): Fetch => (url, init) => {
+  const fetchAt = (endpoint: string, { onProgress }: HttpRequest): Fetch => (url, init) => {
     if (!clients.has(endpoint)) clients.set(endpoint, createClient(new URL(endpoint), pem));
     // Deno resends a request whose connection breaks, unless the body is a stream.
-    const body = typeof init.body === "string" ? toStream(init.body) : null;
+    const body = typeof init.body === "string" ? toStream(encodeUtf8(init.body), onProgress) : null;
     const options = { ...init, client: clients.get(endpoint), body };
     return fetch(url, options);
   };
   return {
     mayResend: false,
-    send: (endpoint, request) => sendByFetch(fetchAt(endpoint), endpoint, request),
+    send: (endpoint, request) => sendByFetch(fetchAt(endpoint, request), endpoint, request),
     close: () => clients.forEach((client) => client.close()),
   };
 }
@@ -37,11 +38,13 @@ function createClient({ protocol, hostname, port }: URL, { ca, cert, key }: Pem 
   }
 }
 
-function toStream(text: string): ReadableStream<Uint8Array> {
+function toStream(bytes: Uint8Array, onProgress: (() => void) | undefined): ReadableStream<Uint8Array> {
+  let offset = 0;
   return new ReadableStream({
-    start(controller): void {
-      controller.enqueue(new TextEncoder().encode(text));
-      controller.close();
+    pull(controller): void {
+      if (offset > 0) onProgress?.();
+      controller.enqueue(bytes.slice(offset, offset += PIECE_BYTES));
+      if (offset >= bytes.length) controller.close();
     },
   });
 }

@@ -1,5 +1,6 @@
-import { decodeBase64, decodeUtf8, encodeUtf8 } from "./bytes.ts";
+import { decodeBase64, decodeUtf8, decodeValidUtf8, encodeUtf8 } from "./bytes.ts";
 import { TranDBError } from "./errors.ts";
+import { warnOnce } from "./warnings.ts";
 
 /** A key with its value. */
 export class KeyValue {
@@ -11,9 +12,9 @@ export class KeyValue {
     this.value = value;
   }
 
-  /** The value as UTF-8. Invalid bytes become U+FFFD. */
+  /** The value as UTF-8. Invalid bytes become U+FFFD, with a warning. */
   get text(): string {
-    return decodeUtf8(this.value);
+    return textOf(this.key, this.value);
   }
 
   /** The value as a decimal integer of 64 bits. Any other value throws the code `not_an_integer`. */
@@ -23,9 +24,9 @@ export class KeyValue {
     throw new TranDBError(`The value of ${JSON.stringify(this.key)} is not an integer.`, { code: "not_an_integer" });
   }
 
-  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. */
+  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */
   json<T = unknown>(): T {
-    return JSON.parse(this.text);
+    return JSON.parse(jsonTextOf(this));
   }
 }
 
@@ -64,6 +65,24 @@ export interface Row {
   readonly text?: string;
   readonly value?: string | null;
   readonly ttl?: number;
+}
+
+/** Decodes the value of `key`. Invalid bytes become U+FFFD, with a warning. */
+export function textOf(key: string, value: Uint8Array): string {
+  const text = decodeValidUtf8(value);
+  if (text !== undefined) return text;
+  warnOnce(
+    "invalid text",
+    `the value of ${JSON.stringify(key)} is not UTF-8, so its text has lost bytes. Use the property value.`,
+  );
+  return decodeUtf8(value);
+}
+
+/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */
+export function jsonTextOf({ key, value }: KeyValue): string {
+  const text = decodeValidUtf8(value);
+  if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
+  return text;
 }
 
 export function valueOfRow({ text, value }: Row): Uint8Array | undefined {

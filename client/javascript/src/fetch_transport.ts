@@ -7,6 +7,7 @@ import { onAbort } from "./time.ts";
 import {
   type HttpRequest,
   type HttpResponse,
+  isDelimited,
   type PendingRequest,
   RESPONSE_BYTES_MAX,
   type Transport,
@@ -24,12 +25,13 @@ export function sendByFetch(fetch: Fetch, endpoint: string, request: HttpRequest
 async function exchange(
   fetch: Fetch,
   endpoint: string,
-  { method, path, headers, body, priority, isStreamed }: HttpRequest,
+  { method, path, headers, body, priority, isStreamed, onProgress }: HttpRequest,
   controller: AbortController,
 ): Promise<HttpResponse> {
   const { signal } = controller;
   const init = { method, headers: { ...headers }, body, signal, priority };
   const response = await fetch(endpoint + path, { ...init, cache: "no-store", redirect: "manual" });
+  onProgress?.();
   const head = { status: response.status, header: (name: string) => response.headers.get(name) ?? undefined };
   const reader = response.body?.getReader();
   const read = async () => (await reader?.read())?.value;
@@ -40,9 +42,11 @@ async function exchange(
   }
   const chunks: Uint8Array[] = [];
   for (let length = 0, chunk; (chunk = await read());) {
+    onProgress?.();
     length += chunk.length;
     if (length > RESPONSE_BYTES_MAX) throw Failure.invalid("is too large");
     chunks.push(chunk);
   }
-  return { ...head, body: concatenate(chunks) };
+  // A response without a URL has not come over a connection: a custom `fetch` has made it.
+  return { ...head, body: concatenate(chunks), mayBeCut: Boolean(response.url) && !isDelimited(head.header) };
 }

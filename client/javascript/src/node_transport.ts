@@ -1,17 +1,20 @@
 // HTTP/1.1 by `node:http`. Node's `fetch` takes several times the CPU time, takes no certificates, and blocks ports.
 
-import type { Agent, IncomingMessage } from "node:http";
-import type { Socket } from "node:net";
+import type { Agent, ClientRequest, IncomingMessage } from "node:http";
 import { concatenate, NO_BYTES } from "./bytes.ts";
 import { InvalidArgumentError } from "./errors.ts";
+import { NodeConnector } from "./node_connector.ts";
 import { NodePool } from "./node_pool.ts";
 import { Failure } from "./response.ts";
 import {
   type HttpRequest,
   type HttpResponse,
+  isDelimited,
   type Pem,
   type PendingRequest,
+  PIECE_BYTES,
   RESPONSE_BYTES_MAX,
+  splitZone,
   type Transport,
 } from "./transport.ts";
 
@@ -26,7 +29,7 @@ export function nodeTransport(endpoints: readonly string[], pem: Pem | undefined
   if (!globalThis.process?.getBuiltinModule) {
     throw new InvalidArgumentError("Certificates in the option tls need Node 20.16 or later, or Deno.");
   }
-  const routes = new Map(endpoints.map((endpoint) => [endpoint, createRoute(new URL(endpoint), pem)]));
+  const routes = new Map(endpoints.map((endpoint) => [endpoint, createRoute(endpoint, pem)]));
   return {
     mayResend: false,
     send: (endpoint, request) => routes.get(endpoint)!.send(request),
@@ -34,37 +37,51 @@ export function nodeTransport(endpoints: readonly string[], pem: Pem | undefined
   };
 }
 
-function createRoute(url: URL, pem: Pem | undefined): Route {
+function createRoute(endpoint: string, pem: Pem | undefined): Route {
+  const [unzoned, zone] = splitZone(endpoint);
+  const url = new URL(unzoned);
   const hasTls = url.protocol === "https:";
   const http = hasTls ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
   const { Buffer } = process.getBuiltinModule("node:buffer");
   const authority = url.host;
-  const host = url.hostname.replace(/^\[|\]$/g, "");
+  const host = url.hostname.replace(/^\[|\]$/g, "") + zone;
   const port = Number(url.port || (hasTls ? 443 : 80));
-  const pool = new NodePool(url.protocol, hasTls ? tlsConnector(host, port, pem) : plainConnector(host, port));
+  const connector = new NodeConnector(host, port, hasTls, pem);
+  const pool = new NodePool(url.protocol, () => connector.connect());
   const agent = pool as unknown as Agent;
   const base = url.pathname.replace(/\/$/, "");
-  const send = ({ method, path, body, headers: given, isStreamed }: HttpRequest): PendingRequest => {
-    // Node writes a flat list as it is, which costs less than an object.
-    const headers = ["host", authority];
-    for (const name in given) headers.push(name, given[name]);
-    if (method === "POST") headers.push("content-length", String(Buffer.byteLength(body ?? "")));
+  const send = (given: HttpRequest): PendingRequest => {
+    const { method, path, body = "" } = given;
+    // A flat list would cost less, but tracers that wrap `http.request` copy the headers as an object.
+    const headers: Record<string, string> = { host: authority, ...given.headers };
+    if (method === "POST") headers["content-length"] = String(Buffer.byteLength(body));
     const request = http.request({ agent, host, port, method, path: base + path, headers });
     const response = new Promise<HttpResponse>((resolve, reject) => {
-      request.on("error", reject).on("response", (message) => receive(message, isStreamed, resolve, reject));
+      request.on("error", reject).on("response", (message) => receive(message, given, resolve, reject));
     });
-    request.end(body);
-    return { response, cancel: () => void request.destroy() };
+    if (body.length > PIECE_BYTES) writeInPieces(request, Buffer.from(body), given.onProgress);
+    else request.end(body);
+    return { response, cancel: () => void request.destroy(), isUnsent: () => connector.isUnconnected(request.socket) };
   };
   return { pool, send };
 }
 
+function writeInPieces(request: ClientRequest, bytes: Uint8Array, onProgress: (() => void) | undefined): void {
+  if (bytes.length <= PIECE_BYTES) return void request.end(bytes);
+  request.write(bytes.subarray(0, PIECE_BYTES), (error) => {
+    if (error) return;
+    onProgress?.();
+    writeInPieces(request, bytes.subarray(PIECE_BYTES), onProgress);
+  });
+}
+
 function receive(
   message: IncomingMessage,
-  isStreamed: boolean | undefined,
+  { isStreamed, onProgress }: HttpRequest,
   resolve: (response: HttpResponse) => void,
   reject: (error: unknown) => void,
 ): void {
+  onProgress?.();
   const status = message.statusCode!;
   const header = (name: string) => findHeader(message.rawHeaders, name);
   message.on("error", reject);
@@ -79,34 +96,20 @@ function receive(
   const chunks: Uint8Array[] = [];
   let length = 0;
   message.on("data", (chunk: Uint8Array) => {
+    onProgress?.();
     length += chunk.length;
     if (length > RESPONSE_BYTES_MAX) reject(Failure.invalid("is too large"));
     else chunks.push(chunk);
   });
-  message.on("end", () => resolve({ status, header, body: chunks.length === 1 ? chunks[0] : concatenate(chunks) }));
+  message.on("end", () => {
+    const body = chunks.length === 1 ? chunks[0] : concatenate(chunks);
+    resolve({ status, header, body, mayBeCut: !isDelimited(header) });
+  });
 }
 
 /** Searches names and values in turn. `message.headers` would build an object of all. */
 function findHeader(raw: readonly string[], name: string): string | undefined {
   for (let index = 0; index < raw.length; index += 2) {
     if (raw[index].length === name.length && raw[index].toLowerCase() === name) return raw[index + 1];
-  }
-}
-
-function plainConnector(host: string, port: number): () => Socket {
-  return () => process.getBuiltinModule("node:net").connect({ host, port });
-}
-
-function tlsConnector(host: string, port: number, pem: Pem | undefined): () => Socket {
-  const servername = process.getBuiltinModule("node:net").isIP(host) ? undefined : host;
-  const options = { host, port, servername, secureContext: pem && secureContext(pem) };
-  return () => process.getBuiltinModule("node:tls").connect(options);
-}
-
-function secureContext(pem: Pem) {
-  try {
-    return process.getBuiltinModule("node:tls").createSecureContext(pem);
-  } catch (cause) {
-    throw new InvalidArgumentError(`The option tls is invalid: ${(cause as Error).message}`, { cause });
   }
 }

@@ -15,10 +15,11 @@ import {
 } from "./arguments.ts";
 import { encodeBase64 } from "./bytes.ts";
 import { type Entry, entryOfRow, type Row } from "./entry.ts";
-import { InvalidArgumentError } from "./errors.ts";
+import { InvalidArgumentError, type Problem } from "./errors.ts";
 import { type Bounds, type Page, pageOfRow, type PageRow, type VersionedRange } from "./range.ts";
 import { Failure, readJson } from "./response.ts";
 import type { HttpResponse } from "./transport.ts";
+import { warnOnce } from "./warnings.ts";
 
 /** A session, or its id. */
 export type SessionLike = string | { readonly id: string };
@@ -70,6 +71,9 @@ export interface Operations {
   readonly writes?: readonly Write[];
 }
 
+/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */
+export const IS_PLANNED: unique symbol = Symbol("is planned");
+
 /** A committed transaction. */
 export interface Committed {
   /** `undefined` if the transaction has needed no request. */
@@ -96,6 +100,8 @@ export interface EncodedOperations {
   readonly readCount: number;
   /** The key whose shard keeps the outcome. */
   readonly home: string;
+  /** Returns the key that an error concerns: that of the operation which the server blames, or else the only one. */
+  readonly keyOf: (problem: Problem | undefined) => string | undefined;
 }
 
 const encodeKey = (key: unknown) => JSON.stringify(checkKey(key));
@@ -151,7 +157,31 @@ export function encodeOperations(operations: Operations): EncodedOperations {
   for (const write of writes) {
     if (write.key === undefined) checkDefined(write, TARGET);
   }
-  return { members, hasWrites: writes.length > 0, readCount: reads.length, home: homeOf(checks, reads, writes) };
+  const home = homeOf(checks, reads, writes);
+  const keyOf = (problem: Problem | undefined) => blamedKey({ checks, reads, writes }, problem);
+  return { members, hasWrites: writes.length > 0, readCount: reads.length, home, keyOf };
+}
+
+function blamedKey(lists: Record<string, readonly Fields[]>, problem: Problem | undefined): string | undefined {
+  const [, list, index] = /^(checks|reads|writes)\[(\d+)\]/.exec(String(problem?.at)) ?? [];
+  if (list) return lists[list][Number(index)]?.key;
+  if (problem?.failed?.length) return problem.failed[0].key;
+  const keys = new Set(Object.values(lists).flat().map(({ key }) => key));
+  return keys.size === 1 ? [...keys][0] : undefined;
+}
+
+/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */
+export function warnOfZeroBound({ checks = [], writes = [] }: Operations): void {
+  for (const check of checks) {
+    if (!("atLeast" in check) || Number(check.atLeast) !== 0) continue;
+    const write = writes.find((write) => write.op === "add" && write.key === check.key);
+    if (!write || !("number" in write) || write.number >= 0) continue;
+    warnOnce(
+      "bound of zero",
+      `the checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` +
+        `Check atLeast: ${-write.number}.`,
+    );
+  }
 }
 
 function encodeRows(rows: readonly object[], names: readonly string[]): string {
@@ -167,6 +197,11 @@ function encodeRow(row: object, names: readonly string[]): string {
     const given = row[field as keyof object];
     // An older server does not know `keep_ttl`, not even as false.
     if (given === undefined || (field === "keepTtl" && !given)) continue;
+    // The server takes only keys as bounds. An empty prefix also makes a range without a lower bound.
+    if (field === "start" && given === "") {
+      if ((row as Fields).prefix === undefined) members += `${members && ","}"prefix":""`;
+      continue;
+    }
     const [name, encode] = FIELDS[field];
     members += `${members && ","}"${name}":${encode(given)}`;
   }

@@ -5,7 +5,7 @@ import { InvalidArgumentError } from "./errors.ts";
 /** The keys that have the prefix and lie within the bounds. */
 export interface KeyRange {
   readonly prefix?: string;
-  /** The inclusive lower bound. */
+  /** The inclusive lower bound. The empty string precedes all keys. */
   readonly start?: string;
   /** The exclusive upper bound. */
   readonly end?: string;
@@ -57,7 +57,7 @@ export function toRange(selection: Selection): KeyRange {
   const { prefix = "", start, end } = selection;
   return {
     prefix: checkPrefix(prefix),
-    ...(start !== undefined && { start: checkKey(start) }),
+    ...(start !== undefined && start !== "" && { start: checkKey(start) }),
     ...(end !== undefined && { end: checkKey(end) }),
   };
 }

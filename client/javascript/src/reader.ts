@@ -75,9 +75,15 @@ export abstract class Reader {
   /** Returns the entry of `key`, or `null` if it has no value. */
   async get(key: string, options?: CallOptions, ...rest: never[]): Promise<Entry | null> {
     checkNoMore(rest);
-    const read = (response: HttpResponse) =>
-      new Entry(key, new Uint8Array(response.body), readVersion(response), readTtl(response));
-    return await this.#readKey("GET", key, signalOf(options), read);
+    const read = (response: HttpResponse) => {
+      const version = readVersion(response);
+      return response.mayBeCut ? undefined : new Entry(key, new Uint8Array(response.body), version, readTtl(response));
+    };
+    const entry = await this.#readKey("GET", key, signalOf(options), read);
+    if (entry !== undefined) return entry;
+    // A proxy has hidden the end of the value. A page is JSON, in which a cut shows.
+    const [first] = (await this.page(key, { ...options, limit: 1 })).entries;
+    return first?.key === key ? first : null;
   }
 
   /** Returns the bytes of `key`, or `null` if it has no value. */
@@ -186,7 +192,7 @@ export abstract class Reader {
     read: (response: HttpResponse) => T,
   ): Promise<T | null> {
     const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
-    return this.#sender.send({ method, path, signal, read }).catch(onCode("key_not_found", null));
+    return this.#sender.send({ method, path, signal, read, keyOf: () => key }).catch(onCode("key_not_found", null));
   }
 
   async #readRange<T>(

@@ -2,7 +2,7 @@
 
 import { decodeUtf8 } from "./bytes.ts";
 import { ConflictError, type ErrorDetails, type Problem, TranDBError, UnavailableError } from "./errors.ts";
-import { describeNetworkError, isConnectFailure } from "./runtime.ts";
+import { describeNetworkError, isCertificateFailure, isConnectFailure } from "./runtime.ts";
 import type { HttpResponse } from "./transport.ts";
 
 export const RECEIPT_HEADER = "trandb-receipt";
@@ -22,7 +22,9 @@ const CODES_OF_HEAD: Readonly<Record<number, string>> = {
 interface FailureDetails extends ErrorDetails {
   /** Whether the request may have taken effect, or may yet. */
   readonly isOpen: boolean;
-  /** Whether a retry may succeed. */
+  /** Whether no byte of the request has left, so that not even a proxy has a copy. */
+  readonly isUnsent?: boolean;
+  /** Whether a retry at the same endpoint may succeed. */
   readonly isTransient: boolean;
   /** Whether another endpoint may do better. */
   readonly blamesEndpoint: boolean;
@@ -39,12 +41,17 @@ export class Failure extends Error {
     this.details = details;
   }
 
-  static unanswered(message: string, cause?: unknown): Failure {
-    return new Failure(message, { cause, isOpen: !isConnectFailure(cause), isTransient: true, blamesEndpoint: true });
+  /** `isUnsent` says that the transport has sent no byte of the request. */
+  static unanswered(message: string, isUnsent = false): Failure {
+    return new Failure(message, { isOpen: !isUnsent, isUnsent, isTransient: true, blamesEndpoint: true });
   }
 
-  static ofNetwork(cause: unknown): Failure {
-    return cause instanceof Failure ? cause : Failure.unanswered(describeNetworkError(cause), cause);
+  static ofNetwork(cause: unknown, isUnsent = false): Failure {
+    if (cause instanceof Failure) return cause;
+    const isRefused = isCertificateFailure(cause);
+    const isOpen = !isUnsent && !isRefused && !isConnectFailure(cause);
+    const details = { cause, isOpen, isUnsent, isTransient: !isRefused, blamesEndpoint: true };
+    return new Failure(describeNetworkError(cause), details);
   }
 
   static invalid(what: string, cause?: unknown): Failure {

@@ -5,8 +5,16 @@ export const isBrowser: boolean = !isDeno && ("document" in globalThis || "impor
 export const isNode: boolean = Boolean(globalThis.process?.versions?.undici) && !isDeno && !isBrowser &&
   !("Bun" in globalThis);
 
+interface NetworkError {
+  readonly message?: string;
+  readonly code?: unknown;
+  readonly syscall?: string;
+  /** The error of each address of a name. */
+  readonly errors?: unknown;
+}
+
 /** Returns an error and its causes, the outermost first. */
-function causes(error: unknown): { message?: string; code?: unknown; syscall?: string }[] {
+function causes(error: unknown): NetworkError[] {
   const chain = [];
   for (let link = error; link && chain.length < 8; link = (link as Error).cause) chain.push(link);
   return chain;
@@ -14,15 +22,25 @@ function causes(error: unknown): { message?: string; code?: unknown; syscall?: s
 
 /** Returns whether an error of Node or Deno proves that no connection was established. */
 export function isConnectFailure(error: unknown): boolean {
-  return causes(error).some(({ message, code, syscall }) =>
+  return causes(error).some(({ message, code, syscall, errors }) =>
     syscall === "connect" || syscall === "getaddrinfo" ||
-    /^(ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT|ERR_SSL_WRONG_VERSION_NUMBER)$|CERT|LEAF_SIGNATURE/.test(String(code)) ||
+    (Array.isArray(errors) && errors.length > 0 && errors.every(isConnectFailure)) ||
+    /^(ECONNREFUSED|UND_ERR_CONNECT_TIMEOUT|ERR_SSL_WRONG_VERSION_NUMBER)$/.test(String(code)) ||
     /client error \(Connect\)|^bad port$|Requests to port \d+ are blocked|wrong version number/.test(String(message))
   );
 }
 
+/** Returns whether an error of Node or Deno says that one side has refused the other's certificate. */
+export function isCertificateFailure(error: unknown): boolean {
+  return causes(error).some(({ message, code }) =>
+    /CERT|LEAF_SIGNATURE|(UNKNOWN|INVALID)_CA$|^INVALID_PURPOSE$|^PATH_LENGTH_EXCEEDED$/.test(String(code)) ||
+    /invalid peer certificate|received fatal alert: (\w*Certificate|UnknownCA)/.test(String(message))
+  );
+}
+
 export function describeNetworkError(error: unknown): string {
-  const { message, code } = causes(error).at(-1) ?? {};
-  const text = String(message || code || error).trim();
+  const { message, code, errors } = causes(error).at(-1) ?? {};
+  const ofAddresses = Array.isArray(errors) && errors.map((one) => one?.message).join(", ");
+  const text = String(message || ofAddresses || code || error).trim();
   return isBrowser ? `${text} (the server is unreachable, or its --cors-origin does not name this page)` : text;
 }

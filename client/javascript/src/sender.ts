@@ -1,7 +1,8 @@
 // One call: attempts at the endpoints in turn, until a response or a final failure.
 
 import { Endpoints } from "./endpoints.ts";
-import { TranDBError, UnavailableError } from "./errors.ts";
+import { type Problem, TranDBError, UnavailableError } from "./errors.ts";
+import { type FailedAttempt, maySucceedLater, summarize } from "./failed_attempts.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
 import { Failure, readNothing } from "./response.ts";
@@ -23,11 +24,21 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
   readonly firstSent?: Moment;
   /** Receives the response of each attempt, whatever its status. */
   readonly onResponse?: (response: HttpResponse) => void;
+  /** Returns the key that the message of a failure names. */
+  readonly keyOf?: (problem: Problem | undefined) => string | undefined;
   /** Reads a successful response. */
   readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
 
 type Success<T> = { readonly value: T; readonly response: HttpResponse; readonly failure?: undefined };
+
+/** The end of a call without a success. */
+export interface Failed {
+  readonly failure: Failure;
+  readonly message: string;
+  /** `false` if no attempt has sent a byte. */
+  readonly wasSent: boolean;
+}
 
 /** The end of a call. */
 export type Result<T> =
@@ -37,7 +48,7 @@ export type Result<T> =
     /** Whether any attempt took so long that a proxy may have left a copy at another node. */
     readonly wasSlow: boolean;
   }
-  & (Success<T> | { readonly failure: Failure; readonly message: string });
+  & (Success<T> | Failed);
 
 /** The endpoints of a client, and its calls in progress. */
 export class Sender {
@@ -104,18 +115,23 @@ export class Sender {
     const { settings, endpoints } = this;
     const { signal, firstSent, attemptTimeoutMs = settings.attemptTimeoutMs, retries = settings.retries } = call;
     const deadline = now() + (call.timeoutMs ?? settings.timeoutMs);
+    const mustEnd = () => signal?.aborted || now() >= deadline || (firstSent && !mayRepeat(firstSent));
     const tried: string[] = [];
+    const failed: FailedAttempt[] = [];
     let untried = settings.endpoints.length - 1;
     let isOpen = false;
     let wasSlow = false;
-    let lastProblem: Failure | undefined;
-    for (let attempts = 1, retry = 0;; attempts++) {
+    for (let retry = 0;;) {
       const endpoint = endpoints.choose(tried);
-      const limitMs = Math.min(attemptTimeoutMs, deadline - now());
-      const isUnprobed = needsProbe(call) && !this.#probed.has(endpoint);
+      // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
+      const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
+      const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
+      const { authorization } = settings.token;
       const sentAt = moment();
-      const outcome =
-        await (isUnprobed ? this.#probeAndAttempt(call, endpoint, limitMs) : this.#attempt(call, endpoint, limitMs));
+      let outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
+      if (isUnauthorized(outcome) && settings.token.renew(authorization) && !mustEnd()) {
+        outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
+      }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
         this.#recordResponse(endpoint);
@@ -123,15 +139,11 @@ export class Sender {
       }
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
+      failed.push({ endpoint, failure: outcome });
       // A response that is not from TranDB ends this call, and later calls go elsewhere.
       if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
       else if (!isTransient) this.#recordResponse(endpoint);
-      if (problem) lastProblem = outcome;
-      const message = (problem ? "" : `${endpoint}: `) + outcome.message +
-        (lastProblem && !problem ? `; another attempt got ${lastProblem.message}` : "") +
-        (attempts > 1 ? ` (after ${attempts} attempts)` : "");
-      const failed = { failure: outcome, message, isOpen, wasSlow };
-      if (!isTransient || signal?.aborted) return failed;
+      if ((!isTransient && !blamesEndpoint) || signal?.aborted) break;
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
@@ -139,11 +151,13 @@ export class Sender {
         // Added to the jittered delay, so that clients rejected together do not return together.
         const delayMs = backoffMs(retry, RETRY_DELAY_MS_MIN, RETRY_DELAY_MS_MAX) +
           Math.min(retryAfterMs, RETRY_AFTER_MS_MAX);
-        if (retry++ >= retries || now() + delayMs >= deadline) return failed;
+        if (!maySucceedLater(failed) || retry++ >= retries || now() + delayMs >= deadline) break;
         await sleep(delayMs, signal);
       }
-      if (signal?.aborted || now() >= deadline || (firstSent && !mayRepeat(firstSent))) return failed;
+      if (mustEnd()) break;
     }
+    const wasSent = failed.some(({ failure }) => !failure.details.isUnsent);
+    return { ...summarize(failed, call.keyOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
   }
 
   #recordResponse(endpoint: string): void {
@@ -151,21 +165,33 @@ export class Sender {
     this.endpoints.restore(endpoint);
   }
 
-  async #probeAndAttempt<T>(call: Call<T>, endpoint: string, timeoutMs: number): Promise<Success<T> | Failure> {
-    const deadline = now() + timeoutMs;
-    const probe = await this.#attempt({ ...PROBE, signal: call.signal, read: readNothing }, endpoint, timeoutMs);
-    if (probe instanceof Failure) {
-      const { isTransient, code, problem } = probe.details;
-      if (isTransient || code === "proxy_changes_path") return probe;
-      if (problem?.code === "route_not_found") this.#probed.add(endpoint);
-    }
-    return await this.#attempt(call, endpoint, deadline - now());
+  #attemptAt<T>(call: Call<T>, endpoint: string, silenceMs: number, deadline: number): Promise<Success<T> | Failure> {
+    return needsProbe(call) && !this.#probed.has(endpoint)
+      ? this.#probeAndAttempt(call, endpoint, silenceMs, deadline)
+      : this.#attempt(call, endpoint, silenceMs, deadline);
   }
 
-  /** Ends on time even if a custom `fetch` ignores its signal. */
-  #attempt<T>(call: Call<T>, endpoint: string, timeoutMs: number): Promise<Success<T> | Failure> {
+  async #probeAndAttempt<T>(
+    call: Call<T>,
+    endpoint: string,
+    silenceMs: number,
+    deadline: number,
+  ): Promise<Success<T> | Failure> {
+    const probeCall = { ...PROBE, signal: call.signal, read: readNothing };
+    const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
+    if (probe instanceof Failure) {
+      const { isTransient, blamesEndpoint, code, problem } = probe.details;
+      if (isTransient || blamesEndpoint || code === "proxy_changes_path") return probe;
+      if (problem?.code === "route_not_found") this.#probed.add(endpoint);
+    }
+    return await this.#attempt(call, endpoint, silenceMs, deadline);
+  }
+
+  /** Ends after `silenceMs` without progress, or at `deadline`, even if a custom `fetch` ignores its signal. */
+  #attempt<T>(call: Call<T>, endpoint: string, silenceMs: number, deadline: number): Promise<Success<T> | Failure> {
     return new Promise((resolve) => {
-      const pending = this.transport.send(endpoint, this.#toRequest(call));
+      let progressAt: number | undefined;
+      const pending = this.transport.send(endpoint, this.#toRequest(call, () => progressAt = now()));
       let detach = () => {};
       const end = (outcome: Success<T> | Failure) => {
         cancelTimer();
@@ -174,20 +200,33 @@ export class Sender {
         // The body of a server's error was read, so its connection can be used again.
         if (outcome instanceof Failure && (call.isStreamed || !outcome.details.problem)) pending.cancel();
       };
-      const cancelTimer = startTimer(timeoutMs, () => {
-        end(Failure.unanswered(`no response within ${Math.round(timeoutMs)} ms`));
-      });
-      if (call.signal) detach = onAbort(call.signal, () => end(Failure.unanswered("the call was cancelled")));
-      interpret(call, pending.response, endpoint).then(end, (error) => end(Failure.ofNetwork(error)));
+      const giveUp = (message: string) => end(Failure.unanswered(message, pending.isUnsent?.()));
+      const onTimer = () => {
+        const time = `${Math.round(silenceMs)} ms`;
+        if (progressAt === undefined) giveUp(`no ${pending.isUnsent?.() ? "connection" : "response"} within ${time}`);
+        else if (now() >= progressAt + silenceMs) giveUp(`the transfer has stood still for ${time}`);
+        else if (now() >= deadline) giveUp("the transfer has not ended within the call's timeoutMs");
+        else cancelTimer = startTimer(Math.min(progressAt + silenceMs, deadline) - now(), onTimer);
+      };
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      if (call.signal) detach = onAbort(call.signal, () => giveUp("the call was cancelled"));
+      interpret(call, pending.response, endpoint)
+        .then(end, (error) => end(Failure.ofNetwork(error, pending.isUnsent?.())));
     });
   }
 
-  #toRequest({ method, path, body, priority, isStreamed, headers: given }: HttpRequest): HttpRequest {
+  #toRequest(call: HttpRequest, onProgress: () => void): HttpRequest {
+    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { authorization } = this.settings.token;
     const headers: Record<string, string> = given ? { ...given } : {};
     if (method === "POST") headers["content-type"] = "application/json";
-    if (this.settings.authorization) headers.authorization = this.settings.authorization;
-    return { method, path, body, priority, isStreamed, headers };
+    if (authorization) headers.authorization = authorization;
+    return { method, path, body, priority, isStreamed, headers, onProgress };
   }
+}
+
+function isUnauthorized(outcome: Success<unknown> | Failure): boolean {
+  return outcome instanceof Failure && outcome.details.problem?.status === 401;
 }
 
 /** Rejects only if no response arrives. */
@@ -205,7 +244,9 @@ async function interpret<T>(
   try {
     return { value: await call.read(response, endpoint), response };
   } catch (error) {
-    return error instanceof Failure ? error : Failure.invalid("is not valid for this request", error);
+    if (error instanceof Failure) return error;
+    if (response.mayBeCut && error instanceof SyntaxError) return Failure.unanswered("the response was cut off");
+    return Failure.invalid("is not valid for this request", error);
   }
 }
 

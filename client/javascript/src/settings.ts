@@ -1,5 +1,7 @@
 import { checkCount, checkFields } from "./arguments.ts";
 import { InvalidArgumentError } from "./errors.ts";
+import { Token } from "./token.ts";
+import { splitZone } from "./transport.ts";
 
 /** The part of `fetch` that the client needs. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
@@ -18,11 +20,13 @@ export interface TlsOptions {
 export interface ClientOptions {
   /** The token, for servers with `--tokens`. */
   readonly token?: string;
+  /** In place of `token`, in Node and Deno: the path of its file. The file is read again if the token is refused. */
+  readonly tokenFile?: string;
   /** With it, an endpoint without a scheme means `https`. */
   readonly tls?: TlsOptions;
   /** The time of a call with all its attempts: 10,000 by default, at most 300,000. */
   readonly timeoutMs?: number;
-  /** The time of one attempt, after which the next endpoint is tried: 40 % of `timeoutMs` by default. */
+  /** The time without progress after which an attempt ends: 40 % of `timeoutMs` by default. */
   readonly attemptTimeoutMs?: number;
   /** The retries of a call after a delay: 5 by default. Before them each endpoint is tried once. */
   readonly retries?: number;
@@ -42,7 +46,7 @@ export interface ClientOptions {
 export interface Settings {
   /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
   readonly endpoints: readonly string[];
-  readonly authorization: string | undefined;
+  readonly token: Token;
   readonly timeoutMs: number;
   readonly attemptTimeoutMs: number;
   readonly retries: number;
@@ -55,6 +59,7 @@ const TIMEOUT_MS_MAX = 300_000;
 export function toSettings(endpoints: string | readonly string[], options: ClientOptions): Settings {
   checkFields(options, [
     "token",
+    "tokenFile",
     "tls",
     "timeoutMs",
     "attemptTimeoutMs",
@@ -63,14 +68,17 @@ export function toSettings(endpoints: string | readonly string[], options: Clien
     "fetch",
     "mayResend",
   ]);
-  const list = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
-  if (!Array.isArray(list) || list.length === 0) {
-    throw new InvalidArgumentError('A client needs at least one endpoint, such as "127.0.0.1:8080".');
+  const given = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
+  const list = Array.isArray(given) ? given.map((endpoint) => String(endpoint).trim()).filter(Boolean) : [];
+  if (list.length === 0) {
+    throw new InvalidArgumentError(
+      'A client needs at least one endpoint, such as "127.0.0.1:8080". Without the argument it reads TRANDB_ENDPOINT.',
+    );
   }
   const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
   return {
-    endpoints: [...new Set(list.map((endpoint) => toBaseUrl(String(endpoint).trim(), options.tls !== undefined)))],
-    authorization: options.token === undefined ? undefined : toAuthorization(options.token),
+    endpoints: [...new Set(list.map((endpoint) => toBaseUrl(endpoint, options.tls !== undefined)))],
+    token: new Token(options.token, options.tokenFile),
     timeoutMs,
     attemptTimeoutMs: checkCount("attemptTimeoutMs", options.attemptTimeoutMs ?? Math.ceil(timeoutMs * 0.4), 1),
     retries: checkCount("retries", options.retries ?? 5, 0),
@@ -84,9 +92,10 @@ function toBaseUrl(endpoint: string, hasTls: boolean): string {
   const invalid = (why: string) => new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
   const hasScheme = endpoint.includes("://");
   if (!hasScheme && !/:\d+\/?$/.test(endpoint)) throw invalid("write host:port, or a URL");
+  const [unzoned, zone] = splitZone(endpoint);
   let url: URL;
   try {
-    url = new URL(hasScheme ? endpoint : `${hasTls ? "https" : "http"}://${endpoint}`);
+    url = new URL(hasScheme ? unzoned : `${hasTls ? "https" : "http"}://${unzoned}`);
   } catch {
     throw invalid("its host or port is invalid");
   }
@@ -94,10 +103,5 @@ function toBaseUrl(endpoint: string, hasTls: boolean): string {
   if (hasTls && url.protocol === "http:") throw invalid("the option tls needs https");
   if (url.href !== url.origin + url.pathname) throw invalid("it has a query or a fragment");
   if (!url.pathname.endsWith("/")) throw invalid("the path of a gateway must end with a slash");
-  return url.href.slice(0, -1);
-}
-
-function toAuthorization(token: string): string {
-  if (typeof token === "string" && /^[!-~]+$/.test(token.trim())) return `Bearer ${token.trim()}`;
-  throw new InvalidArgumentError("A token is a string of visible ASCII characters.");
+  return url.href.slice(0, -1).replace("]", `${zone}]`);
 }

@@ -20,6 +20,7 @@ import { checkFields } from "./arguments.ts";
 import { Client } from "./client.ts";
 import { Failure } from "./response.ts";
 import type { ClientOptions } from "./settings.ts";
+import { Token } from "./token.ts";
 import type { HttpRequest, PendingRequest, Transport } from "./transport.ts";
 import { createTransport, WRAP_TRANSPORT } from "./transport_choice.ts";
 
@@ -143,8 +144,8 @@ export class TestServer {
   async reset(options: { readonly reload?: boolean } = {}): Promise<void> {
     const { reload = false } = checkFields(options, ["reload"]);
     this.#faults.length = 0;
-    const { token } = this.#options;
-    const headers = { "content-type": "application/json", ...(token && { authorization: `Bearer ${token.trim()}` }) };
+    const { authorization } = new Token(this.#options.token, this.#options.tokenFile);
+    const headers = { "content-type": "application/json", ...(authorization && { authorization }) };
     const { send, close } = createTransport([this.url], this.#options);
     try {
       const request = { method: "POST", path: `/testing/reset?reload=${reload}`, headers };

@@ -15,6 +15,7 @@ import {
   type Value,
 } from "./arguments.ts";
 import { ignoreLostResult, type WriteOptions } from "./committer.ts";
+import { beginDraft, type Draft, endDraft } from "./dropped_transactions.ts";
 import type { KeyValue } from "./entry.ts";
 import { ConflictError, InvalidArgumentError, TranDBError, UnmetConditionError } from "./errors.ts";
 import { fromJson, toJson } from "./json.ts";
@@ -60,6 +61,9 @@ export class Transaction {
   readonly #client: Writer;
   readonly #options: CallOptions;
   #stateUntilEnd: TransactionState | undefined = new TransactionState();
+  /** Whether `client.transaction` ends it, so that it cannot be dropped. */
+  #isManaged = false;
+  #draft: Draft | undefined;
   #pendingReads = 0;
   #wasUsedAfterEnd = false;
   /** The commit, while it is under way. */
@@ -168,7 +172,9 @@ export class Transaction {
   /** Deletes the keys that a range has at the commit, up to 10,000. */
   deleteRange(range: Selection, options: { readonly all?: boolean } = {}, ...rest: never[]): void {
     checkNoMore(rest);
-    this.#state.deleteRange(toDeletedRange(range, checkFields(options, ["all"]).all));
+    const deleted = toDeletedRange(range, checkFields(options, ["all"]).all);
+    this.#state.deleteRange(deleted);
+    this.#recordWrite(deleted);
   }
 
   /** Like `client.add`. It reads nothing, so it causes no conflict. */
@@ -275,6 +281,7 @@ export class Transaction {
   /** Ends the transaction without writing. */
   rollback(): void {
     this.#stateUntilEnd = undefined;
+    if (this.#draft) endDraft(this.#draft);
   }
 
   get #state(): TransactionState {
@@ -285,6 +292,11 @@ export class Transaction {
 
   #addStep(key: string, step: Step): void {
     this.#state.addStep(checkKey(key), step);
+    if (step.op !== "require") this.#recordWrite(key);
+  }
+
+  #recordWrite(target: Selection): void {
+    if (!this.#isManaged) this.#draft ??= beginDraft(this, { client: this.#client, target });
   }
 
   #require(key: string, condition: Condition): void {
@@ -313,6 +325,7 @@ export class Transaction {
 
   /** Runs `work` and commits. Returns the conflict if the run has lost a race. */
   async #runOnce<T>(work: (tx: Transaction) => T | Promise<T>): Promise<{ value: T } | ConflictError> {
+    this.#isManaged = true;
     let value: T;
     try {
       value = await work(this);

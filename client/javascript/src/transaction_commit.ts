@@ -3,7 +3,7 @@
 import { type CallOptions, checkId } from "./arguments.ts";
 import { earlierCallError, type WriteOptions } from "./committer.ts";
 import { ConflictError, type FailedCheck, TranDBError, UnmetConditionError } from "./errors.ts";
-import type { Check, Committed } from "./operations.ts";
+import { type Check, type Committed, IS_PLANNED } from "./operations.ts";
 import type { Plan, TransactionState } from "./transaction_state.ts";
 import type { Writer } from "./writer.ts";
 
@@ -20,7 +20,8 @@ export async function commitState(client: Writer, state: TransactionState, optio
     return { id, versions: new Map(), results: new Map(), ...empty };
   }
   try {
-    const committed = await client.commit({ checks: reads.concat(conditions), writes }, options);
+    const operations = { checks: reads.concat(conditions), writes, [IS_PLANNED]: true };
+    const committed = await client.commit(operations, options);
     state.completeResults(committed);
     return committed;
   } catch (error) {

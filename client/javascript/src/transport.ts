@@ -3,6 +3,9 @@
 /** The largest response or event: all values that a transaction returns, fully escaped. */
 export const RESPONSE_BYTES_MAX = 96 * 1024 * 1024;
 
+/** A longer body is sent in pieces of this size, so that its progress shows. */
+export const PIECE_BYTES = 64 * 1024;
+
 /** A request, without its endpoint. */
 export interface HttpRequest {
   readonly method: string;
@@ -15,6 +18,8 @@ export interface HttpRequest {
   readonly priority?: "high" | "low";
   /** Whether a response with the status 200 has a `stream` in place of its `body`. */
   readonly isStreamed?: boolean;
+  /** Called when bytes of the response arrive, or the connection has taken a piece of a long body. */
+  readonly onProgress?: () => void;
 }
 
 /** A response that has arrived. */
@@ -25,6 +30,8 @@ export interface HttpResponse {
   /** It may share its memory with other bytes, so a caller of the client gets a copy. */
   readonly body: Uint8Array;
   readonly stream?: BodyStream;
+  /** Whether nothing but the end of the connection may have ended the body. A cut then looks like its end. */
+  readonly mayBeCut?: boolean;
 }
 
 /** A body that is still arriving. */
@@ -39,6 +46,8 @@ export interface PendingRequest {
   readonly response: Promise<HttpResponse>;
   /** Closes the connection, unless the whole response has arrived. */
   cancel(): void;
+  /** Returns `true` if no byte of the request has left. Only the transport of Node can tell. */
+  isUnsent?(): boolean;
 }
 
 /** The connections of a client. */
@@ -47,6 +56,17 @@ export interface Transport {
   readonly mayResend: boolean;
   send(endpoint: string, request: HttpRequest): PendingRequest;
   close(): void;
+}
+
+/** Returns whether the headers say where the body ends. */
+export function isDelimited(header: HttpResponse["header"]): boolean {
+  return header("content-length") !== undefined || /chunked$/i.test(header("transfer-encoding") ?? "");
+}
+
+/** Splits the zone off an endpoint such as `http://[fe80::1%eth0]:8080`, since `URL` refuses it. */
+export function splitZone(endpoint: string): [endpoint: string, zone: string] {
+  const zone = /^[^[]*\[[\da-f:.]+(%[\w.-]+)\]/i.exec(endpoint)?.[1] ?? "";
+  return [zone ? endpoint.replace(`${zone}]`, "]") : endpoint, zone];
 }
 
 /** Certificates as text. */

@@ -8,7 +8,7 @@ import { fetchTransport } from "./fetch_transport.ts";
 import { nodeTransport } from "./node_transport.ts";
 import { isDeno, isNode } from "./runtime.ts";
 import type { ClientOptions, TlsOptions } from "./settings.ts";
-import type { Pem, Transport } from "./transport.ts";
+import { type Pem, splitZone, type Transport } from "./transport.ts";
 
 /** The private option by which the test double injects its faults. */
 export const WRAP_TRANSPORT: unique symbol = Symbol("wrap transport");
@@ -23,13 +23,15 @@ export function createTransport(endpoints: readonly string[], options: Options):
 
 function choose(endpoints: readonly string[], { fetch: custom, tls }: ClientOptions): Transport {
   const pem = tls && toPem(tls);
+  if (!custom && !isDeno && (pem || (isNode && "getBuiltinModule" in process))) return nodeTransport(endpoints, pem);
+  if (endpoints.some((endpoint) => splitZone(endpoint)[1])) {
+    throw new InvalidArgumentError("An address with a zone needs Node, and no custom fetch.");
+  }
   if (custom) {
     if (pem) throw new InvalidArgumentError("A custom fetch has its own certificates: leave out the option tls.");
     return fetchTransport(custom);
   }
-  if (isDeno) return denoTransport(pem);
-  if (pem || (isNode && "getBuiltinModule" in process)) return nodeTransport(endpoints, pem);
-  return fetchTransport((url, init) => fetch(url, init));
+  return isDeno ? denoTransport(pem) : fetchTransport((url, init) => fetch(url, init));
 }
 
 /** Returns `undefined` if the options have no certificate. */

@@ -1,7 +1,6 @@
 import { type CallOptions, checkFields } from "./arguments.ts";
-import { decodeUtf8 } from "./bytes.ts";
 import type { Context } from "./context.ts";
-import { type Row, valueOfRow } from "./entry.ts";
+import { type Row, textOf, valueOfRow } from "./entry.ts";
 import { TranDBError } from "./errors.ts";
 import { EventStream } from "./event_stream.ts";
 import { Failure } from "./response.ts";
@@ -53,9 +52,9 @@ export class Change {
     this.value = valueOfRow(row);
   }
 
-  /** The `value` as UTF-8. */
+  /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */
   get text(): string | undefined {
-    return this.value && decodeUtf8(this.value);
+    return this.value && textOf(this.key, this.value);
   }
 }
 

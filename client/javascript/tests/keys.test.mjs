@@ -258,3 +258,14 @@ test("putMany keeps the last value of a key", async (t) => {
   await client.putMany([["k", "1"], ["k", "2"]]);
   assert.equal((await client.get("k")).text, "2");
 });
+
+test("an empty start is no bound", async (t) => {
+  const { client } = await start(t);
+  await putAll(client, ["a", "b", "c"]);
+  assert.deepEqual(await keysOf(client.keys({ start: "", end: "c" })), ["a", "b"]);
+  const { pages } = await client.commit({ reads: [{ start: "" }, { start: "", prefix: "b" }] });
+  assert.deepEqual(pages.map(({ entries }) => entries.length), [3, 1]);
+  await assert.rejects(client.deleteRange({ start: "" }), /all: true/);
+  await assert.rejects(client.commit({ writes: [{ op: "delete", start: "" }] }), { outcome: "not_committed" });
+  assert.equal(await client.deleteRange({ start: "", end: "b" }), 1);
+});

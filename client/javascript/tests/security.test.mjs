@@ -1,8 +1,22 @@
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
+import dns from "node:dns";
 import { join } from "node:path";
 import { test } from "node:test";
-import { open, PATIENT, refusingEndpoint, run, start, temporaryFolder, textOf, times, trandb } from "./support.mjs";
+import { createServer } from "node:tls";
+import {
+  listen,
+  open,
+  PATIENT,
+  refusingEndpoint,
+  run,
+  runModule,
+  start,
+  temporaryFolder,
+  textOf,
+  times,
+  trandb,
+} from "./support.mjs";
 
 /** Starts a server with TLS and a token for `app/`. Returns its `host:port`, and the options of a client. */
 async function startSecured(t) {
@@ -57,4 +71,64 @@ test("Deno sends nothing to HTTP_PROXY", async (t) => {
     console.log(String(await new Client("${url}", ${JSON.stringify({ ...PATIENT, retries: 0 })}).add("n")));`;
   const env = { HTTP_PROXY: proxy, http_proxy: proxy, NO_PROXY: "", no_proxy: "" };
   assert.equal(await run("deno", ["eval", "--quiet", program], { env }), "1\n");
+});
+
+test("a refused certificate is no reason to retry, but another endpoint is tried", async (t) => {
+  const [[stranger], [endpoint, options]] = await times(2, () => startSecured(t));
+  const refusal = { name: "TranDBError", retryable: false, outcome: "not_committed", message: /^(?!.*attempts).*cert/ };
+  await assert.rejects(open(t, stranger, { ...options, retries: 1 }).put("app/1", ""), refusal);
+  await open(t, [stranger, endpoint], options).put("app/1", "");
+  const program = `
+    import { Client } from "./dist/index.js";
+    const client = new Client("${stranger}", ${JSON.stringify({ ...PATIENT, ...options, retries: 1 })});
+    console.log(await client.add("app/n").catch(({ name }) => name));`;
+  assert.equal(await run("deno", ["eval", "--quiet", program]), "TranDBError\n");
+});
+
+test("a server's certificate may be the authority, and its name may have a final dot", async (t) => {
+  const folder = await temporaryFolder(t);
+  await trandb("certs", folder, "--host", "db.invalid");
+  const [cert, key] = await Promise.all(["server.pem", "server.key"].map((name) => readFile(join(folder, name))));
+  const server = createServer({ cert, key }, (socket) => {
+    const { servername: name } = socket;
+    socket.end(`HTTP/1.1 200 OK\r\netag: "e1-1"\r\ncontent-length: ${name.length}\r\n\r\n${name}`);
+  });
+  const port = (await listen(t, server)).split(":")[1];
+  t.mock.method(dns, "lookup", (_name, _options, callback) => callback(null, [{ address: "127.0.0.1", family: 4 }]));
+  assert.equal(await textOf(open(t, `db.invalid.:${port}`, { tls: { ca: cert }, retries: 0 }), "k"), "db.invalid");
+});
+
+test("a refusal names the key", async (t) => {
+  const client = open(t, ...await startSecured(t));
+  const buy = (tx) => ["app/a", "outbox/1", "app/b"].forEach((key) => tx.put(key, ""));
+  for (const call of [() => client.transaction(buy), () => client.getMany(["app/a", "outbox/1"])]) {
+    await assert.rejects(call, { code: "forbidden", message: /"outbox\/1"/ });
+  }
+  for (const name of ["get", "stat", "add"]) await assert.rejects(client[name]("outbox/1"), /"outbox\/1"/);
+});
+
+test("a renewed token file is read again", async (t) => {
+  const [endpoint, { token, tls }] = await startSecured(t);
+  const tokenFile = join(await temporaryFolder(t), "token");
+  await writeFile(tokenFile, "revoked\n");
+  const client = open(t, endpoint, { tokenFile, tls, retries: 0 });
+  await assert.rejects(client.add("app/n"), { code: "unauthorized" });
+  await writeFile(tokenFile, token);
+  assert.deepEqual((await times(3, () => client.add("app/n"))).sort(), [1n, 2n, 3n]);
+});
+
+test("a client without endpoints reads the environment, and no other client does", async (t) => {
+  const [[endpoint, { token, tls }], folder] = [await startSecured(t), await temporaryFolder(t)];
+  const [ca, tokenFile] = [join(folder, "ca.pem"), join(folder, "token")];
+  await Promise.all([writeFile(ca, tls.ca), writeFile(tokenFile, token)]);
+  const program = `
+    import { Client } from "./dist/index.js";
+    const options = ${JSON.stringify(PATIENT)};
+    const explicit = new Client("${endpoint}", { ...options, tls: ${JSON.stringify(tls)} });
+    const refusal = await explicit.get("app/n").catch(({ code }) => code);
+    console.log(String(await new Client(undefined, options).add("app/n")), refusal);`;
+  const env = { TRANDB_ENDPOINT: endpoint, TRANDB_CA_CERT: ca, TRANDB_TOKEN: token, TRANDB_TOKEN_FILE: "" };
+  assert.equal(await runModule(program, { env }), "1 unauthorized\n");
+  Object.assign(env, { TRANDB_TOKEN: "wrong", TRANDB_TOKEN_FILE: tokenFile });
+  assert.equal(await run("deno", ["eval", "--quiet", program], { env }), "2 unauthorized\n");
 });

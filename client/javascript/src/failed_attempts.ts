@@ -1,0 +1,48 @@
+// The one failure that a call reports after several attempts.
+
+import { Failure } from "./response.ts";
+
+/** An attempt that has failed. */
+export interface FailedAttempt {
+  readonly endpoint: string;
+  readonly failure: Failure;
+}
+
+/**
+ * Returns the last failure, and a message that also has the most telling one. For example, one node may have said
+ * `too_stale` while the others were down. The failure then has that node's `code` and `reason`.
+ */
+export function summarize(attempts: readonly FailedAttempt[], key?: string): { failure: Failure; message: string } {
+  const last = attempts.at(-1)!;
+  const { isTransient, blamesEndpoint } = last.failure.details;
+  const telling = attempts.reduce((best, next) => rank(next) >= rank(best) ? next : best);
+  const isFinal = !isTransient && !blamesEndpoint;
+  let message = describe(last);
+  if (telling !== last && !(isFinal && last.failure.details.problem)) {
+    message += `; another attempt got ${describe(telling)}`;
+  }
+  const notes = [];
+  if (key !== undefined && !message.includes(JSON.stringify(key))) notes.push(`for the key ${JSON.stringify(key)}`);
+  if (attempts.length > 1) notes.push(`after ${attempts.length} attempts`);
+  if (notes.length > 0) message += ` (${notes.join(", ")})`;
+  if (isFinal || attempts.length === 1) return { failure: last.failure, message };
+  const { code, reason } = telling.failure.details.problem ?? telling.failure.details;
+  const details = { ...last.failure.details, code, reason, isTransient: maySucceedLater(attempts) };
+  return { failure: new Failure(last.failure.message, details), message };
+}
+
+/** Returns `false` if every endpoint has failed in a way that a retry does not change, such as by its certificate. */
+export function maySucceedLater(attempts: readonly FailedAttempt[]): boolean {
+  return attempts.some(({ failure }) => failure.details.isTransient);
+}
+
+function describe({ endpoint, failure }: FailedAttempt): string {
+  return failure.details.problem ? failure.message : `${endpoint}: ${failure.message}`;
+}
+
+/** Returns how much a failure says about its cause. A node that serves nothing says less than one that has tried. */
+function rank({ failure: { details: { problem, status, isTransient } } }: FailedAttempt): number {
+  if (problem) return problem.code === "not_ready" || problem.reason === "no_replica" ? 3 : 4;
+  if (!isTransient) return 2;
+  return status === undefined ? 0 : 1;
+}

@@ -1,0 +1,178 @@
+// The client on links that are slow, silent or cut, and under a tracer.
+
+import assert from "node:assert/strict";
+import { Buffer } from "node:buffer";
+import dns from "node:dns";
+import http from "node:http";
+import net, { createServer } from "node:net";
+import { json } from "node:stream/consumers";
+import { test } from "node:test";
+import { setImmediate as nextTask } from "node:timers/promises";
+import { InvalidArgumentError } from "trandb";
+import { listen, open, problem, refusingEndpoint, start, textOf, times } from "./support.mjs";
+
+const ETAG = { etag: '"e1-1"' };
+/** The options that choose each transport of Node. */
+const TRANSPORTS = [{}, { fetch }];
+
+/** Stops the client's clock and timers, and returns the function that advances them. */
+function stopTime(t) {
+  let time = 0;
+  t.mock.method(performance, "now", () => time);
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  return async (stepMs) => {
+    // Bytes that were written before the step arrive first.
+    for (let turn = 0; turn < 10; turn++) await nextTask();
+    time += stepMs;
+    t.mock.timers.tick(stepMs);
+  };
+}
+
+/** Resolves every name by `addresses()`. */
+function resolveBy(t, addresses) {
+  return t.mock.method(dns, "lookup", async (_name, _options, callback) => {
+    callback(null, (await addresses()).map((address) => ({ address, family: 4 })));
+  });
+}
+
+test("a tracer that copies the headers loses none", async (t) => {
+  const { client } = await start(t);
+  const { request } = http;
+  const traced = t.mock.method(
+    http,
+    "request",
+    (options) => request({ ...options, headers: { ...options.headers, traceparent: "00" } }),
+  );
+  assert.equal(await client.add("n"), 1n);
+  assert.equal(await client.withLock("lock", (lock) => lock.renew()), true);
+  assert.ok(traced.mock.callCount() > 0);
+});
+
+test("a body that only the connection ends is a value only if it is whole", async (t) => {
+  const { client, url } = await start(t);
+  await client.putMany({ k: "the value", kk: "" }, { ttl: 5000 });
+  let lostBytes;
+  const proxy = http.createServer(async (request, { socket }) => {
+    const response = await fetch(url + request.url);
+    const body = Buffer.from(await response.arrayBuffer());
+    socket.write(`HTTP/1.0 200 OK\r\netag: ${response.headers.get("etag")}\r\n\r\n`);
+    socket.end(body.subarray(0, body.length - lostBytes));
+  });
+  const endpoint = await listen(t, proxy);
+  for (const options of TRANSPORTS) {
+    const behind = open(t, endpoint, { ...options, retries: 0 });
+    lostBytes = 3;
+    await assert.rejects(behind.get("k"), { name: "UnavailableError", message: /cut off/ });
+    lostBytes = 0;
+    const { text, ttl } = await behind.get("k");
+    assert.deepEqual([text, ttl > 4000], ["the value", true]);
+  }
+});
+
+test("an attempt lasts while its response arrives, up to the call's time limit", async (t) => {
+  const advance = stopTime(t);
+  let steps;
+  const server = http.createServer(async (_, response) => {
+    response.writeHead(200, ETAG);
+    for (const stepMs of steps) await new Promise((next) => response.write("x", next)).then(() => advance(stepMs));
+    response.end();
+  });
+  const endpoint = await listen(t, server);
+  for (const options of TRANSPORTS) {
+    const client = open(t, endpoint, { ...options, timeoutMs: 1000, retries: 0 });
+    steps = [300, 300, 300];
+    assert.equal(await textOf(client, "k"), "xxx");
+    steps = [300, 400];
+    await assert.rejects(client.get("k"), /stood still for 400 ms/);
+    steps = [300, 300, 300, 300];
+    await assert.rejects(client.get("k"), /not ended within the call's timeoutMs/);
+  }
+});
+
+test("an attempt lasts while its request leaves", async (t) => {
+  const advance = stopTime(t);
+  const { connect } = net;
+  // The buffers of the loopback interface would take the whole body at once. This socket takes 1,000 bytes in each ms.
+  t.mock.method(net, "connect", (options) => {
+    const socket = connect(options);
+    for (const name of ["_write", "_writev"]) {
+      const write = socket[name].bind(socket);
+      socket[name] = (...args) => advance(socket.writableLength / 1000).then(() => write(...args));
+    }
+    return socket;
+  });
+  const server = http.createServer((request, response) => {
+    const echo = ({ checks }) => JSON.stringify({ outcome: "committed", versions: {}, id: atob(checks[0].value) });
+    json(request).then((body) => response.end(echo(body)), () => {});
+  });
+  const client = open(t, await listen(t, server), { attemptTimeoutMs: 400, retries: 0 });
+  const value = "0123456789".repeat(60_000);
+  assert.ok((await client.commit({ checks: [{ key: "k", value }] })).id === value);
+});
+
+test("a call reaches the last endpoint behind many silent ones", async (t) => {
+  const advance = stopTime(t);
+  const fetch = (url) => url.includes("live") ? Promise.resolve(Response.json({})) : new Promise(() => {});
+  const endpoints = [..."abcd", "live"].map((name) => `${name}.invalid:1`);
+  const call = open(t, endpoints, { fetch, timeoutMs: 10_000 }).limits().catch((error) => error);
+  for (let step = 0; step < 100; step++) await advance(100);
+  assert.deepEqual(await call, {});
+});
+
+test("a write without a connection has not happened", async (t) => {
+  const withoutHandshake = `https://${await listen(t, createServer())}`;
+  const lookup = resolveBy(t, () => new Promise(() => {}));
+  for (const endpoint of ["db.invalid:1", withoutHandshake]) {
+    for (const mayResend of [false, true]) {
+      const client = open(t, endpoint, { attemptTimeoutMs: 50, retries: 0, mayResend });
+      await times(3, () => assert.rejects(client.add("n"), { name: "UnavailableError", message: /no connection/ }));
+    }
+  }
+  assert.equal(lookup.mock.callCount(), 2, "the calls of a client share a lookup");
+});
+
+test("the error of a name has those of its addresses", async (t) => {
+  const port = (await refusingEndpoint(t)).split(":")[1];
+  resolveBy(t, () => ["127.0.0.1", "127.0.0.2"]);
+  const refusal = { name: "UnavailableError", message: /127\.0\.0\.1.*127\.0\.0\.2/ };
+  await assert.rejects(open(t, `db.invalid:${port}`, { retries: 0 }).add("n"), refusal);
+});
+
+test("an address that has not answered is tried last", async (t) => {
+  const server = http.createServer((_, response) => response.writeHead(200, { ...ETAG, connection: "close" }).end());
+  const port = (await listen(t, server)).split(":")[1];
+  resolveBy(t, () => ["127.0.0.2", "127.0.0.1"]);
+  const [{ connect }, tried] = [net, []];
+  t.mock.method(net, "connect", (options) => {
+    const socket = connect(options).on("connectionAttempt", (address) => tried.push(address));
+    // The loopback interface has no silent address, so a refusal stands in for the timeout.
+    return socket.on("connectionAttemptFailed", (address) => socket.emit("connectionAttemptTimeout", address));
+  });
+  const client = open(t, `db.invalid:${port}`);
+  for (let call = 0; call < 2; call++) await client.get("k");
+  assert.deepEqual(tried, ["127.0.0.2", "127.0.0.1", "127.0.0.1"]);
+});
+
+test("an endpoint may have a zone, and a list may end with a comma", async (t) => {
+  const { url } = await start(t);
+  const connect = net.connect;
+  const dialled = t.mock.method(net, "connect", () => connect(Number(new URL(url).port), "127.0.0.1"));
+  await open(t, "[::1%lo]:8080, ").get("k");
+  assert.equal(dialled.mock.calls[0].arguments[0].host, "::1%lo");
+  assert.throws(() => open(t, "[::1%lo]:8080", { fetch }), InvalidArgumentError);
+});
+
+test("an error has the most telling answer of all attempts", async (t) => {
+  const fetch = (url) => {
+    if (url.includes("a.invalid")) return Promise.resolve(problem(503, "shard_unavailable", { reason: "too_stale" }));
+    if (url.includes("b.invalid")) return Promise.resolve(problem(503, "not_ready"));
+    return Promise.reject(new TypeError("the connection broke"));
+  };
+  const client = open(t, "a.invalid:1,b.invalid:1,c.invalid:1", { fetch, retries: 0 });
+  await assert.rejects(client.stale({ maxAgeMs: 1 }).get("theme"), {
+    name: "UnavailableError",
+    code: "shard_unavailable",
+    reason: "too_stale",
+    message: /connection broke.*shard_unavailable.*"theme"/,
+  });
+});
