@@ -14,7 +14,7 @@ use tokio::{
 };
 use tracing::{error, info};
 use trandb_backup::{Encoder, RESTORE_KEY};
-use trandb_common::{Key, Value, claim::ClaimPurpose};
+use trandb_common::{Key, Value};
 
 use super::{
     countdown::Countdown,
@@ -22,7 +22,7 @@ use super::{
     ownership::Ownership,
 };
 use crate::{
-    Database, Error,
+    Database,
     backup::BackupReader,
     clock::{new_epoch, wall_clock},
     shards::Shards,
@@ -163,12 +163,7 @@ impl BackupTask {
         if is_incomplete(database).await? {
             return Ok(Outcome::Incomplete);
         }
-        let reader = database.begin_backup().await?;
-        // A restore may have begun between the first look and the backup's moment.
-        if is_being_restored(database).await? {
-            return Ok(Outcome::Incomplete);
-        }
-        self.write(partial, reader).await
+        self.write(partial, database.begin_backup().await?).await
     }
 
     /// Takes the directory again, which may have been removed or replaced.
@@ -245,22 +240,11 @@ impl BackupTask {
     }
 }
 
-/// Whether a restore has a claim. A restore with a narrow token leaves no other trace.
-async fn is_being_restored<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
-    match database.claims().await {
-        Ok(claims) => Ok(claims
-            .iter()
-            .any(|claim| claim.purpose == ClaimPurpose::Restore)),
-        Err(Error::NoClaims) => Ok(false),
-        Err(error) => Err(anyhow!("cannot list the claims: {error:?}")),
-    }
-}
-
 /// Whether a restore or a mirror has written only a part of the keys.
+///
+/// Their records tell that, and change together with their claims. A claim alone must not stop the backups, because a
+/// token for one prefix can take one.
 async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
-    if is_being_restored(database).await? {
-        return Ok(true);
-    }
     for key in [RESTORE_KEY, MIRROR_KEY] {
         let found = database
             .get(&Key::new(key)?)
