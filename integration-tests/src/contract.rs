@@ -7,6 +7,7 @@
 //! Versions are replaced by `v1`, `v2`, … in the order of their appearance, and requests refer to
 //! them by these names (`{v1}`). The `date` header is checked but not recorded.
 
+mod claims;
 mod conditions;
 mod keys;
 mod listing;
@@ -72,6 +73,7 @@ pub fn scripts() -> Vec<Script> {
     all.extend(many_keys::scripts());
     all.extend(predicates::scripts());
     all.extend(snapshots_and_sessions::scripts());
+    all.extend(claims::scripts());
     all
 }
 

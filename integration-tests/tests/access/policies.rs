@@ -105,6 +105,12 @@ async fn each_route_needs_its_rights() {
             r#"{"writes":[{"op":"delete","prefix":"a/"}]}"#,
             updaters,
         ),
+        (
+            commit,
+            r#"{"claim":{"id":"00000000000000aa","prefix":"a/","purpose":"mirror","action":"end"}}"#,
+            updaters,
+        ),
+        ("GET /claims", "", key_users),
         (&status, "", key_users),
         (&abort, "", key_users),
         ("GET /backup", "", ""),
@@ -330,6 +336,29 @@ async fn session_serves_the_successor_of_its_token_and_admins() {
                 "{name}: {line}"
             );
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_sees_only_the_claims_that_it_may_read() {
+    let tokens = json!({
+        "a": { "read": ["a/"], "write": ["a/"] },
+        "b": { "read": ["b/"], "write": ["b/"] },
+        "admin": { "admin": true },
+    });
+    let (_secrets, access) = with_tokens(&tokens, "");
+    let service = Service::new(&access);
+    let take =
+        r#"{"claim":{"id":"00000000000000aa","prefix":"a/","purpose":"mirror","action":"take"}}"#;
+    let commit = "POST /transactions content-type=application/json";
+    assert_eq!(service.send("a", commit, take).await.0, 200);
+    for (name, is_shown) in [("a", true), ("b", false), ("admin", true)] {
+        let (_, list) = service.send(name, "GET /claims", "").await;
+        assert_eq!(
+            list.contains("00000000000000aa"),
+            is_shown,
+            "{name}: {list}"
+        );
     }
 }
 

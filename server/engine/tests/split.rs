@@ -3,13 +3,17 @@
 use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use fastrand::Rng;
-use trandb_common::{Key, KeyRange, Value, Version};
+use trandb_common::{
+    Key, KeyRange, Value, Version,
+    claim::{Claim, ClaimAction, ClaimPurpose},
+    predicate::Predicates,
+};
 use trandb_engine::{
-    AttemptId, Command, Condition, Coordinator, Decision, Digest, Effect, Finalize, HomeDecision,
-    Input, Layout, ListQuery, LogTime, Mutation, Prepare, Query, QueryReply, Refusal, Reply,
-    Resolve, ResolveScope, Shard, ShardId, SnapshotRestorer, SplitCommand, TimedWrite, Transaction,
-    TransactionId, TransactionOps, TransactionOutcome, Ttl, ValidTransaction, ViewCommand,
-    ViewError, ViewRead, ViewReply, ViewStep,
+    AttemptId, ClaimRefusal, Command, Commit, Condition, Coordinator, Decision, Digest, Effect,
+    Extension, Finalize, HomeDecision, Input, Layout, ListQuery, LogTime, Mutation, Prepare, Query,
+    QueryReply, Refusal, Reply, Resolve, ResolveScope, Shard, ShardId, SnapshotRestorer,
+    SplitCommand, TimedWrite, Transaction, TransactionId, TransactionOps, TransactionOutcome, Ttl,
+    ValidTransaction, ViewCommand, ViewError, ViewRead, ViewReply, ViewStep,
 };
 
 const RUN: AttemptId = AttemptId(7);
@@ -517,5 +521,52 @@ fn leftovers_stay_until_an_earlier_snapshot_is_ten_minutes_old() {
     assert_eq!(
         (parent.query(&count), parent.len()),
         (QueryReply::View(Err(ViewError::Ended)), 0)
+    );
+}
+
+#[test]
+fn child_has_the_claims_of_the_moment_of_its_split() {
+    let claim = |number: u64| Claim::new(number.into(), key(0).as_str(), ClaimPurpose::Mirror);
+    let change = |shard: &mut Shard, attempt, claim, action| {
+        let mut predicates = Predicates::default();
+        predicates.set_claim(claim, action);
+        let extension = Extension {
+            predicates: Arc::new(predicates),
+            shards: NonZeroU16::MIN,
+            sums: Vec::new(),
+            results: None,
+        };
+        let commit = Command::Commit(Box::new(Commit {
+            transaction: TransactionId(attempt),
+            retain_outcome: false,
+            digest: Digest::NONE,
+            attempt: AttemptId(attempt),
+            home: ShardId(0),
+            expires: FREEZE_END,
+            now: NOW,
+            part: Arc::default(),
+            participants: Vec::new(),
+            read_bytes: 0,
+        }));
+        let _ = shard.apply(&Command::Extended(Arc::new(extension), Box::new(commit)));
+    };
+    let mut pair = Pair::new();
+    change(&mut pair.0[0], 1, claim(1), ClaimAction::Take);
+    pair.begin(RUN);
+    pair.send_page();
+    change(&mut pair.0[0], 2, claim(1), ClaimAction::End);
+    change(&mut pair.0[0], 3, claim(2), ClaimAction::Take);
+    pair.hand_over();
+    for shard in &mut pair.0 {
+        assert_eq!(
+            restored(shard).query(&Query::Claims),
+            QueryReply::Claims(vec![claim(2)])
+        );
+    }
+    let holder = &mut pair.0[usize::from(layouts()[1].route(&key(0)).0)];
+    let refusal = ClaimRefusal::Claimed(2.into(), ClaimPurpose::Mirror);
+    assert_eq!(
+        holder.apply(&write(put(&key(0), "v"))),
+        Reply::Refused(Refusal::Claim(refusal))
     );
 }
