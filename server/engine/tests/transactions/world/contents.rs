@@ -215,6 +215,7 @@ impl Contents {
                         }
                     }
                 }
+                FailedPredicate::Claim(refusal) => panic!("nobody has taken a claim: {refusal:?}"),
                 FailedPredicate::Range { at, count, .. } => {
                     let check = all
                         .range_checks
