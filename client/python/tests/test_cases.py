@@ -1,6 +1,8 @@
 """The cases of `client/cases`, which all clients share."""
 
 import json
+import uuid
+from contextlib import suppress
 
 import pytest
 from support import ROOT
@@ -9,6 +11,7 @@ import trandb
 from trandb import Check
 
 CALLS, TUPLES = (json.loads((ROOT / f"client/cases/{name}.json").read_bytes()) for name in ("calls", "tuple-keys"))
+JSON_VALUES = json.loads((ROOT / "client/cases/json-values.json").read_bytes())
 KINDS = {
     trandb.InvalidArgumentError: "invalid_argument",
     trandb.UnmetConditionError: "unmet_condition",
@@ -81,3 +84,39 @@ def test_tuple_keys():
     for key in TUPLES["invalid_keys"]:
         with pytest.raises(trandb.InvalidArgumentError):
             trandb.parse_key(key)
+
+
+def test_a_uuid_is_a_part_by_its_text():
+    id = uuid.UUID(int=2**127 + 10)
+    assert trandb.key("user", id) == trandb.key("user", str(id))
+
+
+def json_cases(kind):
+    cases = JSON_VALUES[kind]
+    values = [bytes.fromhex(case["hex"]) if "hex" in case else case["text"].encode() for case in cases]
+    return pytest.mark.parametrize("stored", values, ids=[case["name"] for case in cases])
+
+
+def write_back(db, stored):
+    db.put("k", stored)
+    db.put_json("k", db.get_json("k"))
+    assert db.get("k").json() == json.loads(db.get_value("k")) == json.loads(stored)
+
+
+@json_cases("kept")
+def test_json_is_kept(db, stored):
+    write_back(db, stored)
+
+
+@json_cases("kept_or_refused")
+def test_json_is_kept_or_refused(db, stored):
+    with suppress(ValueError):
+        write_back(db, stored)
+
+
+@json_cases("refused")
+def test_json_is_refused(db, stored):
+    db.put("k", stored)
+    for reader in (db, db.begin(), db.stale()):
+        with pytest.raises(ValueError):
+            reader.get_json("k")

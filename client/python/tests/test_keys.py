@@ -262,3 +262,19 @@ def test_a_put_that_keeps_the_expiry_needs_the_session_of_its_key(db):
 def test_an_argument_that_would_change_its_meaning_is_refused(db, call):
     with pytest.raises((TypeError, trandb.InvalidArgumentError), match=r"must be|only str"):
         call(db)
+
+
+def test_an_iteration_continues_after_a_key(db):
+    db.put_many(dict.fromkeys(["p/1", "p/2", "p/3", "q"], ""))
+    for scan in (db.keys, db.entries):
+        assert [row.key for row in scan("p/", after="p/1", page_size=1)] == ["p/2", "p/3"]
+        assert [row.key for row in scan("p/", after="p/3", reverse=True)] == ["p/2", "p/1"]
+        assert len(list(scan("p/", after="", reverse=True))) == 3
+    assert [row.value.key for row in db.stale().entries(after="p/3")] == ["q"]
+
+
+def test_an_empty_lower_bound_is_no_bound(db):
+    assert Range("p/", start="", after="") == Range("p/")
+    for call in (lambda: db.delete_range(Range(start="")), lambda: Range(end=""), lambda: Range(last="")):
+        with pytest.raises(trandb.InvalidArgumentError):
+            call()

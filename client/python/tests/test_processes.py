@@ -154,3 +154,38 @@ except RuntimeError as error:
     print("fork" in str(error))
 """
     assert output(program(server, source)) == "True\n1"
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "db.get('k'); watch = db.watch()",
+        "db = trandb.AsyncClient(url); loop.run_until_complete(db.get('k'))",
+    ],
+    ids=["blocking", "asyncio"],
+)
+def test_an_inherited_client_closes_no_file_of_a_daemon(server, use):
+    source = f"""
+import asyncio, gc
+loop, url = asyncio.new_event_loop(), {server.url!r}
+{use}
+loop.close()
+if os.fork():
+    os._exit(os.wait()[1])
+os.closerange(3, 64)
+files = [os.open(os.devnull, os.O_WRONLY) for _ in range(3, 64)]
+db = watch = None
+gc.collect()
+print(all(os.write(file, b"x") for file in files))
+"""
+    assert output(program(server, source)) == "True"
+
+
+def test_only_the_parent_warns_of_a_dropped_transaction(server):
+    source = "tx = db.begin(); tx.put('k', '')\nif os.fork(): os.wait()"
+    assert program(server, source).communicate(timeout=TIMEOUT)[1].count("writes are lost") == 1
+
+
+def test_greenlets_block_no_signal(server):
+    source = "db.lock('lock', ttl=1000); gevent.sleep(0); print(signal.pthread_sigmask(signal.SIG_BLOCK, []))"
+    assert output(program(server, source, "import gevent.monkey, signal; gevent.monkey.patch_all()")) == "set()"

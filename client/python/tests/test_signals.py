@@ -1,11 +1,13 @@
 """The exception of a signal handler reaches the caller, even if it looks like one of the network."""
 
+import queue
 import signal
 import socket
+import sys
 from contextlib import contextmanager
 
 import pytest
-from support import PATIENT, Network
+from support import PATIENT, TIMEOUT, Network
 
 import trandb
 
@@ -74,3 +76,38 @@ def test_a_signal_ends_a_transaction_with_stale_reads(db):
 
     with interrupted(after=0):
         db.transaction(work)
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit, TimeoutError, ValueError])
+@pytest.mark.parametrize("place", ["on_message_begin", "on_header", "on_body", "on_message_complete", "version"])
+def test_a_signal_ends_the_parsing_of_a_response(db, kind, place):
+    def handle(*_):
+        raise kind
+
+    def profile(frame, event, _):
+        if event == "call" and frame.f_code.co_name == place:
+            signal.raise_signal(signal.SIGALRM)
+
+    db.put("k", "value")
+    previous = signal.signal(signal.SIGALRM, handle)
+    try:
+        with pytest.raises(kind):
+            sys.setprofile(profile)
+            db.get("k")
+    finally:
+        sys.setprofile(None)
+        signal.signal(signal.SIGALRM, previous)
+
+
+def test_background_threads_take_no_signal(db):
+    def record():
+        masks.put(signal.pthread_sigmask(signal.SIG_BLOCK, []))
+
+    async def work():
+        record()
+
+    masks, runtime = queue.Queue(), db._inner._sender.runtime
+    runtime.spawn(work)
+    runtime.call_later(0, record)
+    for _ in range(2):
+        assert masks.get(timeout=TIMEOUT) & {signal.SIGTERM, signal.SIGSEGV} == {signal.SIGTERM}

@@ -17,6 +17,7 @@ from ._tuple_keys import key, parse_key
 from ._watch import AsyncWatch, Change, Event
 from .errors import (
     AccessError,
+    CertificateError,
     ClosedError,
     ConflictError,
     CursorExpiredError,
@@ -45,6 +46,7 @@ __all__ = [
     "AsyncStream",
     "AsyncTransaction",
     "AsyncWatch",
+    "CertificateError",
     "Change",
     "Check",
     "Client",

@@ -1,10 +1,12 @@
 """Checks and conversions of the caller's arguments."""
 
+import functools
 import inspect
 import json
 import math
 import re
 import warnings
+from collections.abc import Callable
 from datetime import timedelta
 from enum import Enum
 from typing import Protocol, TypeAlias
@@ -47,10 +49,19 @@ Seconds: TypeAlias = float | timedelta
 
 def warn(message: str) -> None:
     """Warns at the line that has called into this package."""
-    frame, level = inspect.currentframe(), 1
-    while frame and frame.f_globals.get("__name__", "").startswith("trandb."):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(message, stacklevel=level)
+    prepare_warning(message)()
+
+
+def prepare_warning(message: str) -> Callable[[], None]:
+    """Returns a function that warns later, at the line that has called into this package now."""
+    frame = inspect.currentframe()
+    while frame and frame.f_back and frame.f_globals.get("__name__", "").startswith("trandb."):
+        frame = frame.f_back
+    if frame is None:
+        return functools.partial(warnings.warn, message)
+    place = frame.f_code.co_filename, frame.f_lineno, frame.f_globals.get("__name__", "<string>")
+    registry = frame.f_globals.setdefault("__warningregistry__", {})
+    return functools.partial(warnings.warn_explicit, message, UserWarning, *place, registry)
 
 
 def _encode(text: str, name: str) -> bytes:
@@ -94,20 +105,6 @@ def to_json(value: object) -> bytes:
         return _JSON.encode(value).encode()
     except ValueError as error:
         raise InvalidArgumentError(f"the value has no form in JSON: {error}") from None
-
-
-def to_json_value(value: object) -> bytes:
-    """Like `to_json`, but refuses a `dict` with keys that JSON would turn into text, such as `1`."""
-    # `to_json` refuses cycles.
-    data, parts = to_json(value), [value]
-    while parts:
-        if isinstance(part := parts.pop(), dict):
-            if not all(isinstance(name, str) for name in part):
-                raise InvalidArgumentError("JSON would turn a key of a dict into text: use only str as keys")
-            parts += part.values()
-        elif isinstance(part, (list, tuple)):
-            parts += part
-    return data
 
 
 def check_flags(**flags: object) -> None:

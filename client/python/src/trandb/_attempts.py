@@ -25,6 +25,8 @@ class Attempts:
     """The beginning of the first attempt that may have reached a server."""
     open: Failure | None = None
     """The latest failure whose copy may have taken effect, or may yet."""
+    telling: Failure | None = None
+    """The latest transient failure with a cause: a server's answer, or else a refused certificate."""
     count: int = 0
     receipt: str | None = None
     """The receipt of the latest response."""
@@ -46,6 +48,17 @@ class Attempts:
             self.first_sent_at = min(self.first_sent_at, sent_at)
         if failure.is_open:
             self.open = failure
+        has_cause = failure.problem or (failure.is_untrusted and not (self.telling and self.telling.problem))
+        if has_cause and failure.is_transient:
+            self.telling = failure
+
+    def explain(self, last: Failure) -> Failure:
+        """Returns the failure to report. A dead node at the end must not hide the answer of a live one."""
+        if self.telling is None or self.telling is last or not last.is_transient:
+            return last
+        both = Failure(f"{self.telling}; then {last}", is_open=last.is_open, is_transient=True)
+        both.problem, both.__cause__ = self.telling.problem, last.__cause__
+        return both
 
     def limit(self, deadline: float) -> float:
         """Returns the time after which no attempt runs."""
@@ -72,7 +85,7 @@ class Attempts:
             advice += "retry under the same id" if last.is_transient else "outcome(id) tells"
         else:
             advice = "; the write did not happen" + (" and may be retried" if last.is_transient else "")
-        return last.to_error(f"{self}{advice}", id)
+        return self.explain(last).to_error(f"{self}{advice}", id)
 
     def __str__(self) -> str:
         return f" (after {self.count} attempts)" if self.count > 1 else ""

@@ -281,7 +281,7 @@ class Transaction(_Wrapper, TransactionWrites):
         return self._inner._state()
 
     def rollback(self) -> None:
-        """Ends the transaction without a write. Dropping it has the same effect."""
+        """Ends the transaction without a write. Dropping it has the same effect, but warns of lost writes."""
         self._inner.rollback()
 
 
@@ -430,7 +430,7 @@ class Client(_Reader):
             raise TypeError("an async function needs an AsyncClient")
         reruns = self._inner._reruns(retries, timeout)
         while True:
-            transaction = Transaction(AsyncTransaction(self._inner, is_managed=True))
+            transaction = Transaction(reruns.begin(self._inner))
             try:
                 result = function(transaction)
                 check_finished(result, transaction)

@@ -3,10 +3,11 @@
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._arguments import Seconds, check_flags, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
-from ._clock import now
+from ._clock import Deadline, now
 from ._election import AsyncElection
 from ._endpoints import parse_endpoints
 from ._http import Failure, Request, Response, post_json
@@ -37,15 +38,15 @@ class AsyncClient(AsyncWriter, Resource):
         endpoints: `host:port` or a URL, a list of them, or several separated by commas. Requests spread over
             those that respond. The default is `TRANDB_ENDPOINT`, or else `127.0.0.1:8080`.
         token: The token for a server with `--tokens`. The default is `TRANDB_TOKEN_FILE` or `TRANDB_TOKEN`.
-        token_file: A file with the token.
+        token_file: A file with the token. The client reads it again when a server refuses the token.
         ca_cert: A PEM file of the authorities to trust in place of the system's. The default is `TRANDB_CA_CERT`.
         client_cert: A PEM file for a server with `--tls-client-ca`. The default is `TRANDB_CLIENT_CERT`.
         client_key: Its private key, unless that file contains it. The default is `TRANDB_CLIENT_KEY`.
         ssl_context: Settings of TLS in place of those three files.
         timeout: The time of a call with all of its retries. To settle an unknown outcome takes up to 10 s more.
             A write ends five minutes after its first copy at the latest.
-        attempt_timeout: The time of one attempt. The default is 40 % of `timeout`.
-        connect_timeout: The time to establish a connection.
+        attempt_timeout: The time for which an attempt may send and receive nothing. The default is 40 % of `timeout`.
+        connect_timeout: The time to look up a name and establish a connection.
         retries: The retries that follow once each endpoint was tried, or their number.
         max_connections: The most calls that are under way at once. Further ones wait. Watches do not count.
             Stale reads have a separate limit of the same size.
@@ -83,7 +84,10 @@ class AsyncClient(AsyncWriter, Resource):
         if client_cert is None:
             client_cert, client_key = variables.get("CLIENT_CERT"), client_key or variables.get("CLIENT_KEY")
         has_tls = bool(ca_cert or client_cert or ssl_context)
-        urls = parse_endpoints(variables.get("ENDPOINT") if endpoints is None else endpoints, has_tls)
+        if endpoints is None and "ENDPOINT" in variables:
+            # A template often writes a comma after each item.
+            endpoints = variables["ENDPOINT"].rstrip().removesuffix(",")
+        urls = parse_endpoints(endpoints, has_tls)
         if transport or not any(url.is_tls for url in urls):
             warn_of_unused("beside transport" if transport else "without https", ssl_context=ssl_context, **files)
         elif ssl_context:
@@ -112,13 +116,17 @@ class AsyncClient(AsyncWriter, Resource):
         settings = self._sender.settings
         if self._tls_files is None or settings.transport:
             raise TypeError("a client with ssl_context or transport cannot be pickled: make a client in each process")
-        names = ("token", "timeout", "attempt_timeout", "connect_timeout", "retries", "max_connections", "write_ids")
+        names = ("timeout", "attempt_timeout", "connect_timeout", "retries", "max_connections", "write_ids")
         options = {name: getattr(settings, name) for name in names}
+        options |= {"token": settings.token.text, "token_file": settings.token.file}
         options |= self._tls_files if any(endpoint.is_tls for endpoint in settings.endpoints) else {}
         return options | {"endpoints": list(map(str, settings.endpoints)), "use_environment": False}
 
     def __setstate__(self, options: dict[str, Any]) -> None:
+        # The file serves only renewals, since the other process may lack it.
+        file = options.pop("token_file", None)
         AsyncClient.__init__(self, **options)
+        self._sender.settings.token.file = file
 
     def begin(self) -> AsyncTransaction:
         """Begins a transaction that the caller commits. `transaction` commits by itself, and handles conflicts."""
@@ -139,7 +147,7 @@ class AsyncClient(AsyncWriter, Resource):
         """
         reruns = self._reruns(retries, timeout)
         while True:
-            transaction = AsyncTransaction(self, is_managed=True)
+            transaction = reruns.begin(self)
             try:
                 result = await function(transaction)
                 check_finished(result, transaction)
@@ -237,14 +245,20 @@ class AsyncClient(AsyncWriter, Resource):
         return AsyncElection(self, key)
 
     async def is_ready(self) -> bool:
-        """Returns whether the endpoint of the next call is ready to serve. It sends one request."""
-        sender = self._sender
+        """Returns whether the endpoint of the next call is ready to serve. It sends one request.
+
+        After `False` the client avoids that endpoint, so repeated probes reach all endpoints.
+        """
+        sender, settings = self._sender, self._sender.settings
         sender.check_open()
-        request, deadline = Request("GET", "/readyz"), now() + sender.settings.attempt_timeout
-        try:
-            return (await sender.runtime.network.exchange(sender.balancer.peek(), request, deadline)).status == 200
-        except Failure:
-            return False
+        endpoint = sender.balancer.peek()
+        deadline = Deadline(settings.attempt_timeout, now() + settings.timeout, settings.connect_timeout)
+        with suppress(Failure):
+            if (await sender.runtime.network.exchange(endpoint, Request("GET", "/readyz"), deadline)).status == 200:
+                sender.balancer.note_response(endpoint)
+                return True
+        sender.balancer.note_failure(endpoint)
+        return False
 
     async def limits(self) -> dict[str, Any]:
         """Returns the limits of the server, as `GET /limits` has them."""

@@ -12,3 +12,20 @@ def now() -> float:
         return time.monotonic()
     else:
         return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+class Deadline:
+    """The end of an attempt: `patience` seconds after its last progress, and at `limit` at the latest."""
+
+    __slots__ = ("_limit", "_patience", "at", "began_at", "connect_timeout")
+
+    def __init__(self, patience: float, limit: float, connect_timeout: float) -> None:
+        self._patience, self._limit = patience, limit
+        self.began_at = now()
+        self.at = min(self.began_at + patience, limit)
+        self.connect_timeout = connect_timeout
+        """The time for a new connection, with the lookup of its name."""
+
+    def extend(self) -> None:
+        """Records that bytes were sent or received."""
+        self.at = min(now() + self._patience, self._limit)

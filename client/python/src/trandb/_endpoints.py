@@ -11,7 +11,8 @@ from .errors import InvalidArgumentError
 
 _DEFAULT = "http://127.0.0.1:8080"
 _SYNTAX = re.compile(
-    r"(?:(https?)://)?((?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|\[[0-9a-f:.]+\])(?::(\d{1,5}))?((?:/[\w~-][\w.~-]*)*)/?",
+    r"(?:(https?)://)?((?:[\w-]{1,63}\.)*[\w-]{1,63}\.?|\[[0-9a-f:.]+(?:%[\w.-]+)?\])"
+    r"(?::(\d{1,5}))?((?:/[\w~-][\w.~-]*)*)/?",
     re.ASCII | re.IGNORECASE,
 )
 _AVOID_SECONDS_MIN, _AVOID_SECONDS_MAX = 10.0, 60.0
@@ -21,10 +22,16 @@ _AVOID_SECONDS_MIN, _AVOID_SECONDS_MAX = 10.0, 60.0
 class Endpoint:
     is_tls: bool
     host: str
+    """The name to look up, or an address with its zone."""
     port: int
     authority: str
     path: str
     """The prefix under which a gateway serves the database, without a last slash."""
+
+    is_address: bool
+    name: str
+    """The host as a certificate names it: without a final dot or a zone."""
+    host_header: str
 
     def __str__(self) -> str:
         return f"{'https' if self.is_tls else 'http'}://{self.authority}{self.path}"
@@ -47,13 +54,28 @@ def _parse_endpoint(text: str, has_tls: bool) -> Endpoint:
         if path and not text.endswith("/"):
             raise InvalidArgumentError(f"{text!r} is no endpoint: the path of a gateway ends with a slash")
         is_tls = scheme.lower() == "https" if scheme else has_tls
-        with suppress(ValueError):
-            if host.startswith("["):
-                ipaddress.IPv6Address(host[1:-1])
-            if 0 < int(port) < 65_536 if port else scheme:
-                authority = f"{host}:{port}" if port else host
-                return Endpoint(is_tls, host.strip("[]"), int(port or (443 if is_tls else 80)), authority, path)
+        is_address = _is_address(host.strip("[]"))
+        if (is_address or not host.startswith("[")) and (0 < int(port) < 65_536 if port else scheme):
+            suffix, plain = f":{port}" if port else "", re.sub(r"%[^]]+|\.$", "", host)
+            return Endpoint(
+                is_tls=is_tls,
+                # A URL escapes the sign before a zone.
+                host=re.sub("%25(?=.)", "%", host.strip("[]")),
+                port=int(port or (443 if is_tls else 80)),
+                authority=host + suffix,
+                path=path,
+                is_address=is_address,
+                name=plain.strip("[]"),
+                host_header=plain + suffix,
+            )
     raise InvalidArgumentError(f"{text!r} is no endpoint: write host:port, http://host:port or https://host:port")
+
+
+def _is_address(host: str) -> bool:
+    with suppress(ValueError):
+        ipaddress.ip_address(host)
+        return True
+    return False
 
 
 @dataclass(slots=True)

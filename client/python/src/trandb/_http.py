@@ -2,20 +2,24 @@
 
 import json
 import math
+import re
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Protocol, TypeVar
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode
 from uuid import UUID
 
 from . import errors
 from ._arguments import check_key, check_version, to_json
 from ._endpoints import Endpoint
 from ._results import Json
+from ._signals import is_from_signal
 
 T = TypeVar("T")
 
+CLIENT_HEADERS = {"User-Agent": "trandb-python", "Accept-Encoding": "identity"}
 JSON_HEADERS = {"Content-Type": "application/json"}
 RESPONSE_BYTES_MAX = 96 * 1024 * 1024
 """The largest body or event: all values of a transaction, fully escaped."""
@@ -117,12 +121,21 @@ class Failure(Exception):
     """A failed attempt."""
 
     def __init__(
-        self, message: str, *, is_open: bool, is_transient: bool, retry_after: float = 0, problem: Json | None = None
+        self,
+        message: str,
+        *,
+        is_open: bool,
+        is_transient: bool,
+        is_untrusted: bool = False,
+        retry_after: float = 0,
+        problem: Json | None = None,
     ) -> None:
         super().__init__(message if message.isprintable() else repr(message)[1:-1])
         self.is_open = is_open
         """Whether the request may have taken effect, or may yet."""
         self.is_transient = is_transient
+        self.is_untrusted = is_untrusted
+        """Whether TLS has refused a certificate."""
         self.retry_after = min(retry_after, _RETRY_AFTER_MAX)
         self.problem = problem or {}
 
@@ -151,6 +164,11 @@ class Failure(Exception):
         """Whether the next endpoint is tried at once. A healthy node reports an unknown outcome if its leader dies."""
         return self.blames_endpoint or self.problem.get("code") == "outcome_unknown"
 
+    def name_subject(self, request: Request) -> None:
+        """Adds the key or the prefix that the server's refusal concerns. The server names at most its place."""
+        if self.problem and not self.problem.get("failed") and (subject := _find_subject(request, self.problem)):
+            self.args = (f"{self} ({subject})",)
+
     def to_error(self, remark: str = "", id: UUID | None = None) -> errors.Error:
         """Returns the error of a call that has changed nothing."""
         error = self._error_type()(f"{self}{remark}", problem=self.problem, id=id)
@@ -161,6 +179,8 @@ class Failure(Exception):
         status, reason = self.problem.get("status"), self.problem.get("reason")
         if self.is_transient:
             return errors.UnavailableError
+        if self.is_untrusted:
+            return errors.CertificateError
         if self.is_conflict and reason != "session_required":
             return errors.SessionEndedError if reason == "session_ended" else errors.ConflictError
         if status == 410:
@@ -180,8 +200,19 @@ def _name_failed_checks(problem: Json) -> str:
     return f" ({', '.join(names[:_NAMED_CHECKS_MAX])}{more})" if names else ""
 
 
-def timed_out(endpoint: Endpoint, seconds: float) -> Failure:
-    return Failure(f"{endpoint}: no response within {seconds:.3g} s", is_open=True, is_transient=True)
+def _find_subject(request: Request, problem: Json) -> str | None:
+    if path := re.match("/keys/([^/?]+)", request.target):
+        return f"key {unquote(path[1])!r}"
+    if place := re.match(r"(checks|reads|writes)\[(\d+)]", str(problem.get("at"))):
+        with suppress(LookupError, ValueError):
+            row = json.loads(request.body)[place[1]][int(place[2])]
+            return next((f"{kind} {row[kind]!r}" for kind in ("key", "prefix") if kind in row), None)
+    return None
+
+
+def timed_out(endpoint: Endpoint, seconds: float, received: int = 0) -> Failure:
+    what = f"only {received} bytes of the response" if received else "no response"
+    return Failure(f"{endpoint}: {what} within {seconds:.3g} s", is_open=True, is_transient=True)
 
 
 def too_large() -> Failure:
@@ -197,6 +228,8 @@ def interpret(parse: Callable[[], T]) -> T:
     try:
         return parse()
     except (AttributeError, LookupError, TypeError, ValueError) as error:
+        if is_from_signal(error):
+            raise
         message = f"the response is not valid for this request ({type(error).__name__}: {error})"
         raise Failure(message, is_open=True, is_transient=False) from error
 

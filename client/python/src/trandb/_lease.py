@@ -24,6 +24,7 @@ _RETRY_DELAY = 0.1
 _SAFE_SHARE = 0.98
 # The timeout of a wait stands still during a suspend, so a waiter looks at the clock this often.
 _WAIT_MAX = 1.0
+_LATE = "no renewal came in time"
 
 
 class Lease:
@@ -35,7 +36,9 @@ class Lease:
         self._renewed_at = -math.inf
         self._ended = sender.runtime.flag()
         self._children: WeakGroup[Lease] = WeakGroup()
-        self.is_kept = self._is_closed = False
+        self.is_kept = False
+        self._cause: str | None = None
+        """Why it has ended, for the log. It is `None` after an end on purpose."""
         if parent:
             parent._children.add(self)
 
@@ -63,10 +66,15 @@ class Lease:
         """Records the success of a request. The server counts the time to live from a moment after `sent_at`."""
         # A holder that may have seen the loss must not see the lease come back.
         if self.is_kept and self.time_left <= 0:
-            self.end()
+            self.end(_LATE)
         self._renewed_at = max(self._renewed_at, sent_at)
 
-    def end(self) -> None:
+    def end(self, cause: str | None = "the server has ended it") -> None:
+        """Ends the lease and its children. The first cause counts."""
+        if (parent := self._parent) and parent._ended.is_set():
+            cause = parent._cause and f"its session is lost: {parent._cause}"
+        if not self._ended.is_set():
+            self._cause = cause
         self._ended.set()
         for child in self._children:
             child.end()
@@ -76,8 +84,7 @@ class Lease:
 
     def stop(self) -> None:
         """Ends the lease and its renewals on purpose."""
-        self._is_closed = True
-        self.end()
+        self.end(None)
 
     def renewal(self, request: Request) -> Request:
         """Returns `request` with attempts so short that another node is tried before the time ends."""
@@ -90,24 +97,23 @@ class Lease:
         self.is_kept = True
         self._sender.state.dependents.add(self)
         if self._sender.is_closed:
-            self.end()
+            self.stop()
         elif not self._sender.runtime.spawn(lambda: self._keep(name, renew)):
             log.warning("%s is not renewed, since no thread can start", name)
 
     async def _keep(self, name: str, renew: Callable[[], Awaitable[bool]]) -> None:
-        delay, cause = self.time_to_renewal, "no renewal came in time"
+        delay, cause = self.time_to_renewal, _LATE
         try:
             while not await self.wait_lost(delay):
                 try:
-                    if not await renew():
-                        cause = "the server has ended it"
-                    delay = self.time_to_renewal
+                    await renew()
+                    delay, cause = self.time_to_renewal, _LATE
                 except Error as error:
                     delay, cause = _RETRY_DELAY, str(error)
         finally:
-            self.end()
-        if not (self._is_closed or self.is_inherited):
-            log.warning("%s is lost: %s", name, cause)
+            self.end(cause)
+        if self._cause and not self.is_inherited:
+            log.warning("%s is lost: %s", name, self._cause)
 
     async def wait_lost(self, timeout: float) -> bool:
         deadline = now() + timeout

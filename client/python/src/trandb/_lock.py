@@ -170,7 +170,7 @@ class Claim:
                     return
                 if session and now() > deadline:
                     log.warning("the session %s is given up, since it may hold the lock %r", session.id, self.key)
-                    session._lease.end()
+                    session._lease.end("it was given up to free a lock")
                 if sender.is_closed or now() > deadline or (session and session._lease.time_left <= 0):
                     return
                 await sender.runtime.sleep(_CLEANUP_DELAY)

@@ -3,7 +3,7 @@
 from base64 import b64encode
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, NoReturn
 
 from ._arguments import (
     HasId,
@@ -17,6 +17,7 @@ from ._arguments import (
     to_bytes,
     to_hex_id,
     to_ttl,
+    warn,
 )
 from ._range import Range, to_fields, to_range
 from ._results import Json, Page
@@ -28,6 +29,9 @@ class Check:
     """A condition. In `tx.require` it sees the earlier writes of `tx`. In `db.commit` it precedes all writes."""
 
     _row: Json
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("a Check has no truth value, since the commit tests it: pass it to tx.require or db.commit")
 
     @staticmethod
     def version(key: str, version: str | None) -> "Check":
@@ -190,6 +194,18 @@ def _read_row(read: str | Range | Read) -> Json:
     check_flags(reverse=read.reverse)
     options: Json = {} if read.limit is None else {"limit": read.limit}
     return to_fields(to_range(read.keys)) | options | ({"reverse": True} if read.reverse else {})
+
+
+def warn_of_zero_bounds(checks: Sequence[Check], writes: Sequence[Write]) -> None:
+    """Warns of "at least 0" beside a subtraction, which is meant for the result but tests the old value."""
+    bounded = {check._row["key"] for check in checks if check._row.get("at_least") == 0}
+    for write in writes if bounded else ():
+        if write._op == "add" and write._target in bounded and isinstance(write._operand, int) and write._operand < 0:
+            # The text is constant, so that a line warns once.
+            warn(
+                "the checks of commit see the data before its writes, so a bound of 0 lets a subtraction go below 0: "
+                "check for at least the amount that is subtracted"
+            )
 
 
 def to_body(checks: Sequence[Check], reads: Sequence[str | Range | Read], writes: Sequence[Write]) -> Json:

@@ -5,6 +5,7 @@ Behind such a proxy most keys with a slash get `route_not_found`. But some turn 
 
 from uuid import UUID
 
+from ._clock import Deadline
 from ._endpoints import Endpoint
 from ._http import Failure, Request
 from ._runtime import Network
@@ -25,7 +26,7 @@ class SlashGuard:
     def __init__(self) -> None:
         self._safe: set[Endpoint] = set()
 
-    async def check(self, network: Network, endpoint: Endpoint, deadline: float) -> None:
+    async def check(self, network: Network, endpoint: Endpoint, deadline: Deadline) -> None:
         if endpoint in self._safe:
             return
         try:

@@ -29,7 +29,9 @@ class Range:
         object.__setattr__(self, "prefix", check_prefix(self.prefix))
         for name in _BOUNDS:
             if (bound := getattr(self, name)) is not None:
-                object.__setattr__(self, name, check_key(bound))
+                # Every key follows the empty text.
+                is_open = bound == "" and name in ("start", "after")
+                object.__setattr__(self, name, None if is_open else check_key(bound))
 
     def __contains__(self, key: str) -> bool:
         return (

@@ -1,6 +1,5 @@
 """Reads of keys and ranges, from the present or from a snapshot."""
 
-import json
 import math
 import os
 from collections import deque
@@ -48,6 +47,7 @@ class Scan(Generic[T]):
         sender: Sender,
         fetch: Callable[[Range, int], Awaitable[tuple[Sequence[T], str | None]]],
         keys: Range | str,
+        after: str | None,
         reverse: bool,
         limit: int | None,
         page_size: int,
@@ -57,6 +57,8 @@ class Scan(Generic[T]):
             raise InvalidArgumentError("a page has at least one key, and a limit is not negative")
         self._fetch, self._reverse, self._left, self._page_size = fetch, reverse, limit, page_size
         self._rest: Range | None = to_range(keys)
+        if after is not None and check_prefix(after, "a key"):
+            self._rest = to_range(keys).following(check_key(after), reverse=reverse)
         self._rows: deque[T] = deque()
         self._sender = sender
         self._fetchers: dict[int, Slots] = {}
@@ -119,9 +121,9 @@ class AsyncReader:
         return entry.value if entry else None
 
     async def get_json(self, key: str) -> Any:
-        """Returns the key's value as `json.loads` does, or `None` if it has none."""
+        """Returns the key's value as `Entry.json` does, or `None` if it has none."""
         entry = await self.get(key)
-        return json.loads(entry.value) if entry else None
+        return entry.json() if entry else None
 
     async def stat(self, key: str) -> KeyInfo | None:
         """Like `get`, with the size of the value in place of its bytes."""
@@ -168,10 +170,17 @@ class AsyncReader:
         return await self._send(request, parse)
 
     def keys(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
+        self,
+        keys: Range | str = "",
+        *,
+        after: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        page_size: int = PAGE_SIZE,
     ) -> Scan[KeyInfo]:
         """Iterates over the keys of a prefix or a range, in byte order.
 
+        `after` continues an earlier iteration behind its last key, also with `reverse`.
         Outside a snapshot the keys are not of one moment. A key that exists all the time comes exactly once.
         """
 
@@ -179,10 +188,16 @@ class AsyncReader:
             page = await self.key_page(rest, limit=size, reverse=reverse)
             return page.keys, page.next
 
-        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 
     def entries(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
+        self,
+        keys: Range | str = "",
+        *,
+        after: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        page_size: int = PAGE_SIZE,
     ) -> Scan[Entry]:
         """Like `keys`, with the values. Outside a snapshot two pages are two moments."""
 
@@ -190,7 +205,7 @@ class AsyncReader:
             page = await self.page(rest, limit=size, reverse=reverse)
             return page.entries, page.next
 
-        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 
     async def key_page(
         self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False, consistent: bool = False

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 from uuid import UUID
 
+from ._json_values import from_json_value
 from ._range import Range, from_fields
 
 Json: TypeAlias = dict[str, Any]
@@ -32,6 +33,10 @@ class Entry:
     def text(self) -> str:
         """The value, decoded as UTF-8."""
         return self.value.decode()
+
+    def json(self) -> Any:
+        """Returns the value, parsed as JSON. Raises `ValueError` for invalid JSON, such as `NaN`."""
+        return from_json_value(self.value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,6 +11,7 @@ cannot be cancelled.
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeAlias
 
+from ._clock import Deadline
 from ._endpoints import Endpoint
 from ._http import Request, Response
 
@@ -33,8 +34,11 @@ class Timer(Protocol):
 
 
 class Network(Protocol):
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
-        """Sends one copy of the request, and none after `deadline`. Raises a `Failure` without a response."""
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+        """Sends one copy of the request, and none after `deadline`. Raises a `Failure` without a whole response.
+
+        It extends the deadline while bytes flow.
+        """
 
     def close(self) -> None:
         """Closes idle connections. A later request closes its own."""

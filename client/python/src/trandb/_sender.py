@@ -11,7 +11,7 @@ from weakref import WeakValueDictionary
 
 from ._acknowledgements import Acknowledgements
 from ._attempts import COPY_AGE_MAX, RETRY_AGE_MAX, Attempts
-from ._clock import now
+from ._clock import Deadline, now
 from ._endpoints import Balancer, Endpoint
 from ._http import Effect, Failure, Request, Response, interpret
 from ._lock_pauses import LockPauses
@@ -28,6 +28,8 @@ T = TypeVar("T")
 _SETTLE_SECONDS = 5.0
 _CLOSE_SECONDS = 10.0
 _UNSETTLED_MAX = 1024
+# Many endpoints must not make the share of each too short for a distant node.
+_CONNECT_SHARE_MIN = 0.5
 
 
 class _Dependent(Protocol):
@@ -149,6 +151,7 @@ class Sender:
         self._unsettled.pop(id, None)
         if last.problem and not last.is_transient:
             raise attempts.failed(last, request.effect, id)
+        last = attempts.explain(last)
         message = f"{last}{attempts}; the write was then aborted, so it did not happen and may be retried"
         raise UnavailableError(message, problem=last.problem, id=id) from last.__cause__
 
@@ -156,7 +159,7 @@ class Sender:
         if attempts.open:
             # The traceback of the real failure would keep the write's body alive.
             summary = Failure(str(attempts.open), is_open=True, is_transient=True)
-            self._unsettled[id] = replace(attempts, open=summary)
+            self._unsettled[id] = replace(attempts, open=summary, telling=None)
             if len(self._unsettled) > _UNSETTLED_MAX:
                 self._unsettled.popitem(last=False)
 
@@ -170,7 +173,7 @@ class Sender:
         if outcome != "committed" and (attempts := self._unsettled.get(id)):
             attempts.check_outcome_kept(id)
 
-    async def connect(self, attempt: Callable[[Endpoint, float], Awaitable[T]]) -> T:
+    async def connect(self, attempt: Callable[[Endpoint, Deadline], Awaitable[T]]) -> T:
         """Calls `attempt` with an endpoint and a deadline, with the retries of a read."""
         self.check_open()
         attempts, settings = Attempts(), self.settings
@@ -178,26 +181,30 @@ class Sender:
         try:
             return await self._retry(attempt, self.balancer, Effect.READ, attempts, deadline, settings.attempt_timeout)
         except Failure as last:
-            error = last.to_error(str(attempts))
+            error = attempts.explain(last).to_error(str(attempts))
         raise error
 
     async def _send(self, request: Request, parse: Callable[[Response], T], attempts: Attempts, timeout: float) -> T:
         state, deadline = self.state, min(now() + timeout, request.deadline)
         # A write without an id cannot be repeated, so an early end gains nothing.
-        longest = timeout if request.effect is Effect.WRITE else self.settings.attempt_timeout
-        longest = min(longest, request.attempt_timeout, 0.4 * attempts.age_max)
+        patience = timeout if request.effect is Effect.WRITE else self.settings.attempt_timeout
+        patience = min(patience, request.attempt_timeout, 0.4 * attempts.age_max)
 
-        async def attempt(endpoint: Endpoint, deadline: float) -> T:
+        async def attempt(endpoint: Endpoint, deadline: Deadline) -> T:
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
             response = await state.runtime.network.exchange(endpoint, request, deadline)
             attempts.note_response(response)
-            return interpret(lambda: parse(response))
+            try:
+                return interpret(lambda: parse(response))
+            except Failure as failure:
+                failure.name_subject(request)
+                raise
 
         balancer = self._stale_balancer if request.is_stale else self.balancer
         connections = state.stale_connections if request.is_stale else state.connections
         if request.is_urgent:
-            return await self._retry(attempt, balancer, request.effect, attempts, deadline, longest)
+            return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience)
         self.check_open()
         ticket = object()
         try:
@@ -206,7 +213,7 @@ class Sender:
                 if not await connections.take(ticket, 0.8 * timeout):
                     message = f"all {self.settings.max_connections} connections of the client stayed in use"
                     raise Failure(message, is_open=False, is_transient=True)
-                return await self._retry(attempt, balancer, request.effect, attempts, deadline, longest)
+                return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience)
             finally:
                 connections.leave(ticket)
         except BaseException:
@@ -216,22 +223,31 @@ class Sender:
 
     async def _retry(
         self,
-        attempt: Callable[[Endpoint, float], Awaitable[T]],
+        attempt: Callable[[Endpoint, Deadline], Awaitable[T]],
         balancer: Balancer,
         effect: Effect,
         attempts: Attempts,
         deadline: float,
-        longest: float,
+        patience: float,
     ) -> T:
-        """Tries each endpoint once without a delay, and then retries after delays. Raises the last failure."""
-        delays = self.settings.retries.delays()
+        """Tries each endpoint once without a delay, and then retries after delays. Raises the last failure.
+
+        An attempt ends when it has stood still for `patience` seconds.
+        """
+        settings = self.settings
+        delays = settings.retries.delays()
         failed: set[Endpoint] = set()
+        untrusted: set[Endpoint] = set()
         last: Failure | None = None
         while (sent_at := now()) < (deadline := attempts.limit(deadline)):
-            endpoint = balancer.pick(failed)
+            endpoint, token = balancer.pick(failed), settings.token.text
             attempts.count += 1
+            # Dead endpoints leave time for those that the call has yet to try.
+            share = (deadline - sent_at) / (len(settings.endpoints) - len(failed) or 1)
+            connect_timeout = min(settings.connect_timeout, max(share, _CONNECT_SHARE_MIN))
+            limit = min(deadline, sent_at + attempts.age_max)
             try:
-                result = await attempt(endpoint, min(deadline, sent_at + longest))
+                result = await attempt(endpoint, Deadline(patience, limit, connect_timeout))
             except Failure as failure:
                 last = failure
             except BaseException:
@@ -245,9 +261,14 @@ class Sender:
                 balancer.note_failure(endpoint)
             if last.fails_over:
                 failed.add(endpoint)
+            if last.is_untrusted:
+                untrusted.add(endpoint)
+                last.is_transient = len(untrusted) < len(settings.endpoints)
+            if last.problem.get("status") in (401, 403) and not last.is_open and settings.token.renew(token):
+                continue
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):
                 break
-            if not last.fails_over or len(failed) == len(self.settings.endpoints):
+            if not last.fails_over or len(failed) == len(settings.endpoints):
                 delay = next(delays, None)
                 if delay is None or now() + delay + last.retry_after >= attempts.limit(deadline):
                     break

@@ -4,7 +4,8 @@ import os
 import random
 import ssl
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
@@ -47,10 +48,25 @@ def to_retries(retries: Retries | int, default: Retries) -> Retries:
     return retries if isinstance(retries, Retries) else replace(default, count=retries)
 
 
+class Token:
+    """The client's token, and the file in which it may be renewed."""
+
+    def __init__(self, text: str | None, file: Path | None = None) -> None:
+        self.text, self.file = text, file
+
+    def renew(self, refused: str | None) -> bool:
+        """Reads the file again. Returns whether the token now differs from the one that a server has refused."""
+        # The file may be missing or empty while it is replaced.
+        with suppress(InvalidArgumentError):
+            if self.file and (text := _read_token(self.file)):
+                self.text = text
+        return self.text != refused
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     endpoints: Sequence[Endpoint]
-    token: str | None = field(repr=False)
+    token: Token
     tls: ssl.SSLContext
     timeout: float
     attempt_timeout: float
@@ -66,12 +82,6 @@ class Settings:
         if self.max_connections < 1:
             raise InvalidArgumentError("max_connections must be at least 1")
 
-    @property
-    def headers(self) -> dict[str, str]:
-        """The headers of every request."""
-        headers = {"User-Agent": "trandb-python", "Accept-Encoding": "identity"}
-        return headers | ({"Authorization": f"Bearer {self.token}"} if self.token else {})
-
 
 def warn_of_unused(cause: str, **options: object) -> None:
     if names := [name for name, value in options.items() if value]:
@@ -84,20 +94,31 @@ def read_variables(is_wanted: bool) -> Mapping[str, str]:
     return {name: value for name in names if (value := os.environ.get(f"TRANDB_{name}"))}
 
 
-def load_token(token: str | None, file: FilePath | None, variables: Mapping[str, str]) -> str | None:
+def load_token(token: str | None, file: FilePath | None, variables: Mapping[str, str]) -> Token:
     """An argument comes before a variable, and the variable of the file before that of the token."""
     if token is not None:
         warn_of_unused("beside token", token_file=file)
     file = file or variables.get("TOKEN_FILE")
     if token is None and file:
-        try:
-            data = Path(file).read_bytes()
-            token = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-        except (OSError, UnicodeError) as error:
-            raise InvalidArgumentError(f"the token's file {file} cannot be read: {error}") from None
-        if '"hash"' in token:
-            raise InvalidArgumentError(f"{file} must hold the token itself, not the server's hashes")
-    token = (variables.get("TOKEN", "") if token is None else token).strip()
+        # The program may change its directory. A pipe can be read only once.
+        path = Path(file).absolute()
+        return Token(_read_token(path), path if os.path.isfile(path) else None)
+    return Token(_check_token(variables.get("TOKEN", "") if token is None else token))
+
+
+def _read_token(file: Path) -> str | None:
+    try:
+        data = file.read_bytes()
+        token = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
+    except (OSError, UnicodeError) as error:
+        raise InvalidArgumentError(f"the token's file {file} cannot be read: {error}") from None
+    if '"hash"' in token:
+        raise InvalidArgumentError(f"{file} must hold the token itself, not the server's hashes")
+    return _check_token(token)
+
+
+def _check_token(token: str) -> str | None:
+    token = token.strip()
     if not (token.isascii() and token.isprintable()):
         raise InvalidArgumentError("the token contains a line break or a character outside of ASCII")
     return token or None
@@ -109,6 +130,8 @@ def load_tls(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # A server's own certificate may stand in for its authority.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    # Some releases of Python set this option, which makes a cut connection look like a complete one.
+    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
     try:
         if ca_cert:
             context.load_verify_locations(ca_cert)

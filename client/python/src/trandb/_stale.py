@@ -66,7 +66,7 @@ class AsyncStaleReader:
         return await self._read(lambda call: call.get_value(key))
 
     async def get_json(self, key: str) -> Stale[Any]:
-        """Reads the key's value as `json.loads` does."""
+        """Reads the key's value as `Entry.json` does."""
         return await self._read(lambda call: call.get_json(key))
 
     async def stat(self, key: str) -> Stale[KeyInfo | None]:
@@ -78,7 +78,13 @@ class AsyncStaleReader:
         return await self._read(lambda call: call.get_many(keys))
 
     def keys(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
+        self,
+        keys: Range | str = "",
+        *,
+        after: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        page_size: int = PAGE_SIZE,
     ) -> Scan[Stale[KeyInfo]]:
         """Iterates over the keys of a prefix or a range, in byte order. Each key has the age of its page."""
 
@@ -86,10 +92,16 @@ class AsyncStaleReader:
             page = await self.key_page(rest, limit=size, reverse=reverse)
             return [Stale(value=info, age=page.age) for info in page.value.keys], page.value.next
 
-        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 
     def entries(
-        self, keys: Range | str = "", *, reverse: bool = False, limit: int | None = None, page_size: int = PAGE_SIZE
+        self,
+        keys: Range | str = "",
+        *,
+        after: str | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        page_size: int = PAGE_SIZE,
     ) -> Scan[Stale[Entry]]:
         """Like `keys`, with the values."""
 
@@ -97,7 +109,7 @@ class AsyncStaleReader:
             page = await self.page(rest, limit=size, reverse=reverse)
             return [Stale(value=entry, age=page.age) for entry in page.value.entries], page.value.next
 
-        return Scan(self._sender, fetch, keys, reverse, limit, page_size)
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 
     async def key_page(
         self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False

@@ -12,7 +12,7 @@ from ._runtime import Flag, Work
 from ._sender import Sender
 from ._sharing import Slots
 from ._signals import is_from_signal
-from .errors import ClosedError, Error
+from .errors import ClosedError, Error, UnavailableError
 
 T = TypeVar("T")
 
@@ -84,7 +84,7 @@ class AsyncStream(Resource, Generic[T]):
                 raise
             raise TimeoutError("nothing has arrived within the timeout") from None
         except Error as error:
-            if not error.retryable:
+            if not isinstance(error, UnavailableError):
                 await self.close()
             raise
         finally:

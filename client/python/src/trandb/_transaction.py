@@ -2,23 +2,25 @@
 
 import functools
 import inspect
-import json
 import os
 import threading
+import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
-from ._arguments import HasId, Seconds, Value, check_flags, check_key, to_json_value, to_uuid
+from ._arguments import HasId, Seconds, Value, check_flags, check_key, prepare_warning, to_uuid
 from ._clock import now
 from ._folding import Folding, unmet
+from ._json_values import from_json_value, to_json_value
 from ._operations import Check, Read, Write
 from ._range import Range, to_range
 from ._reader import check_keys
 from ._results import Committed
+from ._running import note_run
 from ._settings import Retries
 from ._signals import is_from_signal
 from ._subtasks import Subtasks
@@ -41,6 +43,7 @@ T = TypeVar("T")
 
 RERUNS = Retries(count=50, min_delay=0.005, max_delay=0.25)
 _RANGES_MAX = 16
+_DROPPED = "a transaction that began here was dropped, so its writes are lost: end it with commit() or rollback()"
 
 
 class Guard(Protocol):
@@ -156,15 +159,22 @@ class AsyncTransaction(TransactionWrites):
     all reads, so successive reads are known to be of one moment only once it succeeds.
     """
 
-    def __init__(self, client: AsyncWriter, *, is_managed: bool = False) -> None:
+    def __init__(self, client: AsyncWriter, *, run: int = 0) -> None:
+        """`run` counts the runs of a function from 1. It is 0 if the caller commits."""
         self._open_state: Workspace | None = Workspace()
         self._was_used_late = False
         self._process, self._mutex = os.getpid(), threading.RLock()
-        self._client, self._is_managed = client, is_managed
+        self._client, self._run = client, run
         self._ending: Committed | UnknownOutcomeError | None = None
         """The result of a commit that has written, or may have."""
         self._calls: list[Coroutine[Any, Any, object]] = []
         self._subtasks = Subtasks()
+        self._finalizer: weakref.finalize[Any, AsyncTransaction] | None = None
+        if run:
+            note_run(self)
+        else:
+            warning = prepare_warning(_DROPPED)
+            self._finalizer = weakref.finalize(self, _warn_of_writes, self._open_state, self._process, warning)
 
     @contextmanager
     def _state(self) -> Iterator[Workspace]:
@@ -176,6 +186,13 @@ class AsyncTransaction(TransactionWrites):
                 message = "the transaction has already ended by a commit or a rollback, so this call has no effect"
                 raise ClosedError(message)
             yield state
+
+    def _is_bypassed(self, client: object, writes: Sequence[Write]) -> bool:
+        """Whether writes on `client` are a mistake while the function runs."""
+        if client is not self._client or (state := self._open_state) is None:
+            return False
+        # A test may provoke a conflict in the first run. A mistake shows again in the second one.
+        return not (self._run == 1 and state.steps and all(write._target in state.reads for write in writes))
 
     def _check_process(self) -> None:
         if self._process != os.getpid():
@@ -196,9 +213,9 @@ class AsyncTransaction(TransactionWrites):
 
     @_tracked
     async def get_json(self, key: str) -> Any:
-        """Returns the key's value as `json.loads` does, or `None` if it has none."""
+        """Returns the key's value as `Entry.json` does, or `None` if it has none."""
         value = await self.get(key)
-        return None if value is None else json.loads(value)
+        return None if value is None else from_json_value(value)
 
     @_tracked
     async def get_many(self, keys: Iterable[str]) -> list[bytes | None]:
@@ -238,12 +255,14 @@ class AsyncTransaction(TransactionWrites):
         return dict(found[:limit])
 
     def rollback(self) -> None:
-        """Ends the transaction without a write. Dropping it has the same effect."""
+        """Ends the transaction without a write. Dropping it has the same effect, but warns of lost writes."""
         self._open_state = None
+        if self._finalizer:
+            self._finalizer.detach()
 
     async def commit(self, *, id: UUID | str | None = None) -> Committed:
         """Writes at one moment, if all reads are still current. Otherwise it raises `ConflictError`."""
-        if self._is_managed:
+        if self._run:
             raise InvalidArgumentError("a transaction function must not commit: return from it, or use begin()")
         return await self._commit(None if id is None else to_uuid(id))
 
@@ -323,7 +342,7 @@ class AsyncTransaction(TransactionWrites):
                 await self._client.commit(checks=reads)
                 raise unmet(check)
         try:
-            return await self._client.commit(checks=reads + conditions, writes=writes, id=id)
+            return await self._client._commit(reads + conditions, (), writes, id)
         except UnmetConditionError:
             raise
         except RefusedError as error:
@@ -356,6 +375,12 @@ class AsyncTransaction(TransactionWrites):
         return len(reads) > 1 and await self._are_current(reads) is False
 
 
+def _warn_of_writes(state: Workspace, process: int, warning: Callable[[], None]) -> None:
+    # The child of a fork drops its copy of the parent's transaction.
+    if (state.steps or state.deleted) and process == os.getpid():
+        warning()
+
+
 def _is_read(check: FailedCheck, state: Workspace) -> bool:
     if check.at is None:
         return check.key in state.reads
@@ -368,6 +393,12 @@ class Reruns:
 
     def __init__(self, retries: Retries, timeout: float) -> None:
         self._delays, self._deadline = retries.delays(), now() + timeout
+        self._count = 0
+
+    def begin(self, client: AsyncWriter) -> AsyncTransaction:
+        """Returns the transaction of the next run."""
+        self._count += 1
+        return AsyncTransaction(client, run=self._count)
 
     async def after_function(self, transaction: AsyncTransaction, error: Exception) -> float | None:
         """Returns the delay before the next run. An exception may stem from reads of two moments."""

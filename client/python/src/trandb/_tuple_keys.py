@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from urllib.parse import unquote
+from uuid import UUID
 
 from ._arguments import check_integer, check_prefix
 from .errors import InvalidArgumentError
@@ -10,8 +11,11 @@ _ESCAPES = {point: f"%{point:02X}" for point in range(ord("%") + 1)}
 _COMPLEMENTS = str.maketrans("0123456789", "9876543210")
 
 
-def key(*parts: str | int) -> str:
-    """Returns the key of a tuple. Keys sort as their tuples do, and a tuple is exactly the prefix of its extensions."""
+def key(*parts: str | int | UUID) -> str:
+    """Returns the key of a tuple. Keys sort as their tuples do, and a tuple is exactly the prefix of its extensions.
+
+    A UUID stands for its text, which is also what `parse_key` returns.
+    """
     return check_prefix("".join(f"{_encode(part)}#" for part in parts), "a key")
 
 
@@ -24,11 +28,13 @@ def parse_key(text: str) -> tuple[str | int, ...]:
     raise InvalidArgumentError(f"{text!r} is not the key of a tuple")
 
 
-def _encode(part: str | int) -> str:
+def _encode(part: str | int | UUID) -> str:
+    if isinstance(part, UUID):
+        return str(part)
     if isinstance(part, str):
         return check_prefix(part, "a key").translate(_ESCAPES)
     if isinstance(part, bool) or not isinstance(part, int):
-        raise TypeError(f"a part of a key must be str or int, not {type(part).__name__}")
+        raise TypeError(f"a part of a key must be str, int or UUID, not {type(part).__name__}")
     digits = str(abs(check_integer(part)))
     if part >= 0:
         return f"!{chr(ord('a') + len(digits) - 1)}{digits}"

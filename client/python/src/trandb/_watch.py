@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ._arguments import check_flags
+from ._clock import Deadline
 from ._endpoints import Endpoint
 from ._event_stream import Message, Messages
 from ._http import Failure, Request, interpret, with_query
@@ -75,7 +76,7 @@ class AsyncWatch(AsyncStream[Event]):
         await self._sender.runtime.sleep(_RECONNECT_DELAY * 2 ** min(self._beginnings, _DOUBLINGS_MAX))
         await self._begin()
 
-    async def _open(self, endpoint: Endpoint, deadline: float) -> Messages:
+    async def _open(self, endpoint: Endpoint, deadline: Deadline) -> Messages:
         self._check_open()
         is_initial = self._is_initial and self._cursor is None
         target = with_query("/watch", [self._selection, ("after", self._cursor), ("initial", is_initial)])
@@ -86,7 +87,7 @@ class AsyncWatch(AsyncStream[Event]):
             raise response.failure()
         messages = Messages(endpoint, response.stream)
         try:
-            ready = await messages.next(deadline)
+            ready = await messages.next(deadline.at)
             if ready.name != b"ready" or (ready.id is None) != is_initial:
                 raise Failure("the stream does not begin as a watch does", is_open=True, is_transient=False)
         except BaseException as error:

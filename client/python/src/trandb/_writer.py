@@ -1,6 +1,6 @@
 """Writes of one key, and transactions of one request."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import TypeVar
@@ -17,15 +17,16 @@ from ._arguments import (
     check_key,
     check_version,
     to_bytes,
-    to_json_value,
     to_uuid,
 )
 from ._http import Request, Response, key_path, post_json
-from ._operations import Check, Read, Write, home_key, to_body
+from ._json_values import to_json_value
+from ._operations import Check, Read, Write, home_key, to_body, warn_of_zero_bounds
 from ._proxies import could_be_misrouted
 from ._range import Range, to_range
 from ._reader import AsyncReader
 from ._results import Committed, Outcome, parse_committed, parse_outcome
+from ._running import warn_if_in_function
 from ._sender import abort_request
 from .errors import ConflictError, InvalidArgumentError, RefusedError, UnavailableError
 
@@ -178,6 +179,7 @@ class AsyncWriter(AsyncReader):
         if_absent: bool = False,
     ) -> T:
         request = key_request(write, if_version, if_absent)
+        warn_if_in_function(self, (write,))
         with _lost_refusals(may_conflict=bool(id or if_version is not UNSET or if_absent or write._session)):
             return await self._sender.write(request, parse, str(write._target), None if id is None else to_uuid(id))
 
@@ -220,11 +222,23 @@ class AsyncWriter(AsyncReader):
     ) -> Committed:
         """Checks, reads and writes at one moment, in one request. Raises `ConflictError` if a check fails.
 
-        A `str` in `reads` is a key. Reads show the state before the writes.
+        A `str` in `reads` is a key. Checks and reads see the data before the writes.
         """
         if isinstance(reads, str):
             raise TypeError("reads must be a list of keys or ranges, not one str")
-        body = to_body(list(checks), list(reads), list(writes))
+        checks, writes = list(checks), list(writes)
+        warn_of_zero_bounds(checks, writes)
+        return await self._commit(checks, list(reads), writes, id)
+
+    async def _commit(
+        self,
+        checks: Sequence[Check],
+        reads: Sequence[str | Range | Read],
+        writes: Sequence[Write],
+        id: UUID | str | None,
+    ) -> Committed:
+        body = to_body(checks, reads, writes)
+        warn_if_in_function(self, writes)
         if not any(body.values()):
             return Committed()
         settings = self._sender.settings

@@ -48,6 +48,12 @@ class UnavailableError(Error):
     retryable = True
 
 
+class CertificateError(UnavailableError):
+    """At every endpoint TLS has refused the server's certificate, or the client's. Correct the certificates."""
+
+    retryable = False
+
+
 class NotAcquiredError(Error):
     """The caller has not got the lock or the leadership within its wait."""
 

@@ -16,6 +16,7 @@ from typing import Any
 from ._arguments import check_flags
 from ._blocking import Client
 from ._client import AsyncClient
+from ._clock import Deadline
 from ._endpoints import Endpoint
 from ._http import Request, Response
 from ._runtime import Network, Runtime
@@ -142,7 +143,7 @@ class _Injector:
         self._network, self._faults = network, faults
         network.close()
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
         async def send_with(fault: str) -> Response:
             faulty = replace(request, headers={**request.headers, "Trandb-Test": fault})
             return await self._network.exchange(endpoint, faulty, deadline)

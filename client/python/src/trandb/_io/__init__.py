@@ -8,8 +8,8 @@ from .._settings import Settings
 
 def choose_runtime(settings: Settings, is_blocking: bool) -> Callable[[], Runtime]:
     """Imports only the libraries that the client needs: httpx alone takes longer to load than this package."""
-    from .tasks import TaskRuntime
-    from .threads import ThreadRuntime
+    from .tasks import TaskFlag, TaskRuntime
+    from .threads import ThreadFlag, ThreadRuntime
 
     if settings.transport:
         from .portal import PortalNetwork
@@ -22,5 +22,5 @@ def choose_runtime(settings: Settings, is_blocking: bool) -> Callable[[], Runtim
     from .sockets import AsyncSocket, BlockingSocket
 
     if is_blocking:
-        return lambda: ThreadRuntime(Pool(BlockingSocket.connect, settings))
-    return lambda: TaskRuntime(Pool(AsyncSocket.connect, settings))
+        return lambda: ThreadRuntime(Pool(BlockingSocket.connect, ThreadFlag, settings))
+    return lambda: TaskRuntime(Pool(AsyncSocket.connect, TaskFlag, settings))

@@ -8,13 +8,15 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
+from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpResponseParser
 
-from .._clock import now
+from .._clock import Deadline, now
 from .._endpoints import Endpoint
-from .._http import RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
+from .._http import CLIENT_HEADERS, RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
+from .._runtime import Flag
 from .._settings import Settings
 from .._signals import is_from_signal
+from .addresses import Address, Resolver
 from .failures import broken
 from .sockets import Socket
 
@@ -31,6 +33,8 @@ class _Message:
         """It is 0 until the head is complete."""
         self.headers: dict[str, str] = {}
         self.chunks: list[bytes] = []
+        self.size = 0
+        """The bytes that have arrived, with those of the head."""
         self.is_complete = self.keeps_alive = False
         self._is_head = is_head
         self._parser = HttpResponseParser(self)
@@ -38,7 +42,9 @@ class _Message:
     def feed(self, data: bytes) -> None:
         """Takes the next bytes of the connection, or none at its end."""
         if data:
-            self._parser.feed_data(data)
+            self.size += len(data)
+            if error := self._parse(data):
+                raise error
         elif self.status and not self.headers.keys() & {"content-length", "transfer-encoding"}:
             self.is_complete = True
         else:
@@ -47,13 +53,21 @@ class _Message:
             # The parser refers to this object, and that cycle would be left to the garbage collector.
             del self._parser
 
+    def _parse(self, data: bytes) -> BaseException | None:
+        """Returns the exception of a callback, which httptools wraps. It may be that of a signal handler."""
+        try:
+            self._parser.feed_data(data)
+        except HttpParserCallbackError as error:
+            return error.__context__ or error
+        return None
+
     def take_body(self) -> bytes:
         chunks, self.chunks = self.chunks, []
         return b"".join(chunks)
 
     def on_message_begin(self) -> None:
         if self.status:
-            raise ValueError("a second response")
+            raise ConnectionError("a second response")
         self.headers = {}
 
     def on_header(self, name: bytes, value: bytes) -> None:
@@ -92,26 +106,29 @@ class Pool:
     """A `Network` that keeps its connections alive. Threads share it by the atomic operations of `deque`."""
 
     def __init__(
-        self, connect: Callable[[Endpoint, ssl.SSLContext | None, float], Awaitable[Socket]], settings: Settings
+        self,
+        connect: Callable[[list[Address], ssl.SSLContext | None, str, float], Awaitable[Socket]],
+        new_flag: Callable[[], Flag],
+        settings: Settings,
     ) -> None:
         self._connect, self._settings = connect, settings
+        self._resolvers = {endpoint: Resolver(endpoint, new_flag) for endpoint in settings.endpoints}
         self._idle: dict[Endpoint, deque[tuple[Socket, float]]] = {endpoint: deque() for endpoint in settings.endpoints}
-        self._headers = "".join(f"{name}: {value}\r\n" for name, value in settings.headers.items())
+        self._headers = "".join(f"{name}: {value}\r\n" for name, value in CLIENT_HEADERS.items())
         self._is_closed = False
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
-        began_at = now()
-        socket = self._take_idle(endpoint, began_at) or await self._open(endpoint, deadline)
-        sent_at = now()
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+        socket = self._take_idle(endpoint, now()) or await self._open(endpoint, deadline)
         try:
+            message, sent_at = _Message(request.method == "HEAD"), now()
             await socket.send(self._encode(endpoint, request), deadline)
-            message = await _receive(socket, request, deadline)
+            await _receive(socket, request, message, deadline)
         except BaseException as error:
             socket.close()
             if is_from_signal(error):
                 raise
             if isinstance(error, TimeoutError):
-                raise timed_out(endpoint, deadline - began_at) from None
+                raise timed_out(endpoint, deadline.at - deadline.began_at, message.size) from None
             if isinstance(error, _ERRORS):
                 raise broken(endpoint, error) from error
             raise
@@ -141,11 +158,14 @@ class Pool:
                 return socket
             socket.close()
 
-    async def _open(self, endpoint: Endpoint, deadline: float) -> Socket:
-        tls = self._settings.tls if endpoint.is_tls else None
+    async def _open(self, endpoint: Endpoint, deadline: Deadline) -> Socket:
+        tls, resolver = self._settings.tls if endpoint.is_tls else None, self._resolvers[endpoint]
+        connect_by = min(now() + deadline.connect_timeout, deadline.at)
         try:
-            socket = await self._connect(endpoint, tls, min(self._settings.connect_timeout, deadline - now()))
-            if now() >= deadline:
+            addresses = await resolver.resolve(connect_by)
+            socket = await self._connect(addresses, tls, endpoint.name, connect_by)
+            resolver.note_connection(addresses, socket.address)
+            if now() >= deadline.at:
                 socket.close()
                 raise TimeoutError
         except OSError as error:
@@ -155,23 +175,24 @@ class Pool:
         return socket
 
     def _encode(self, endpoint: Endpoint, request: Request) -> bytes:
-        head = f"{request.method} {endpoint.path}{request.target} HTTP/1.1\r\nHost: {endpoint.authority}\r\n"
+        head = f"{request.method} {endpoint.path}{request.target} HTTP/1.1\r\nHost: {endpoint.host_header}\r\n"
         for name, value in request.headers.items():
             head += f"{name}: {value}\r\n"
         if request.method in ("PUT", "POST"):
             head += f"Content-Length: {len(request.body)}\r\n"
+        if token := self._settings.token.text:
+            head += f"Authorization: Bearer {token}\r\n"
         return f"{head}{self._headers}\r\n".encode() + request.body
 
 
-async def _receive(socket: Socket, request: Request, deadline: float) -> _Message:
-    """Returns a whole response, or the head of a stream."""
-    message, size = _Message(request.method == "HEAD"), 0
+async def _receive(socket: Socket, request: Request, message: _Message, deadline: Deadline) -> None:
+    """Fills `message` with a whole response, or with the head of a stream."""
     while True:
-        message.feed(data := await socket.receive(deadline))
+        message.feed(await socket.receive(deadline.at))
         if message.is_complete or is_event_stream(request, message.status, message.headers):
-            return message
-        size += len(data)
-        if size > (RESPONSE_BYTES_MAX if message.status else _HEAD_BYTES_MAX):
+            return
+        if message.size > (RESPONSE_BYTES_MAX if message.status else _HEAD_BYTES_MAX):
             raise too_large()
-        if now() >= deadline:
+        deadline.extend()
+        if now() >= deadline.at:
             raise TimeoutError

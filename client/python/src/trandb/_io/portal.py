@@ -8,10 +8,12 @@ import weakref
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from .._clock import Deadline
 from .._endpoints import Endpoint
 from .._http import Body, Request, Response
 from .._runtime import Network
 from ..errors import ClosedError
+from .threads import start_thread
 
 T = TypeVar("T")
 
@@ -48,9 +50,10 @@ class _Portal:
         with self._mutex:
             if self._thread is None:
                 self._loop = asyncio.new_event_loop()
-                thread = threading.Thread(target=self._loop.run_forever, name="trandb-transport", daemon=True)
-                thread.start()
-                self._thread = thread
+                self._thread = start_thread(self._loop.run_forever, "trandb-transport")
+                if self._thread is None:
+                    self._loop.close()
+                    raise RuntimeError("a transport of httpx needs a thread, and no thread can start")
 
 
 # Clients may share a transport, so a process has one loop. The loop of a parent must be neither run nor finalized.
@@ -63,7 +66,7 @@ class PortalNetwork:
     def __init__(self, network: Network) -> None:
         self._network, self._portal = network, _portals.setdefault(os.getpid(), _Portal())
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
         response = self._portal.call(self._network.exchange(endpoint, request, deadline))
         if response.stream:
             response.stream = _Body(self._portal, response.stream)

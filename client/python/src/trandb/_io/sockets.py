@@ -1,32 +1,40 @@
 """Connections of TCP or TLS: blocking, and for asyncio."""
 
 import asyncio
+import os
 import select
 import socket
 import ssl
 import weakref
-from contextlib import ExitStack, suppress
-from typing import Any, Protocol, cast
+from contextlib import suppress
+from typing import Protocol, cast
 
-from .._clock import now
-from .._endpoints import Endpoint
+from .._clock import Deadline, now
+from .._sharing import WeakGroup
 from .._signals import is_from_signal
+from .addresses import Address
+from .dialing import dial, dial_async
+from .failures import check_close_notify
 from .tasks import wait_for_wake, wake
 
 _BUFFER_BYTES = 64 * 1024
 # A timeout of 0 would select another mode of the socket, with other exceptions.
 _TIMEOUT_MIN = 1e-6
-_NEXT_ADDRESS_DELAY = 0.25
 
 
 class Socket(Protocol):
     """A connection. Its errors are of the type `OSError`."""
 
-    async def send(self, data: bytes, deadline: float) -> None:
-        """Leaves a broken connection to `receive`: a server may refuse a body, and close before its end."""
+    address: Address
+
+    async def send(self, data: bytes, deadline: Deadline) -> None:
+        """Extends the deadline while bytes leave.
+
+        Leaves a broken connection to `receive`: a server may refuse a body, and close before its end.
+        """
 
     async def receive(self, deadline: float) -> bytes:
-        """Returns no bytes at the end. A `TimeoutError` or a cancellation loses nothing."""
+        """Returns no bytes at the end, which TLS must confirm. A `TimeoutError` or a cancellation loses nothing."""
 
     def is_quiet(self) -> bool:
         """Whether the connection is open, with nothing to send or to receive."""
@@ -34,31 +42,54 @@ class Socket(Protocol):
     def close(self) -> None:
         """Also ends a `receive` that is under way."""
 
+    def disown(self) -> None:
+        """Gives up the descriptor in the child of a fork. The parent's connection is not disturbed."""
+
+
+_sockets: WeakGroup[Socket] = WeakGroup()
+
+
+def _disown_all() -> None:
+    """A daemon closes all descriptors, and reuses their numbers. A later `close` would hit one of its files."""
+    for inherited in _sockets:
+        inherited.disown()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown_all)
+
 
 class BlockingSocket:
-    def __init__(self, connected: socket.socket) -> None:
-        self._socket = connected
+    def __init__(self, connected: socket.socket, address: Address) -> None:
+        self._socket, self.address = connected, address
         self._is_receiving = self._is_closed = False
         weakref.finalize(self, connected.close).atexit = False
+        _sockets.add(self)
 
     @staticmethod
-    async def connect(endpoint: Endpoint, tls: ssl.SSLContext | None, timeout: float) -> Socket:
-        connected = _connect(endpoint, max(timeout, _TIMEOUT_MIN))
+    async def connect(addresses: list[Address], tls: ssl.SSLContext | None, name: str, deadline: float) -> Socket:
+        connected, address = dial(addresses, deadline)
         try:
-            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return BlockingSocket(tls.wrap_socket(connected, server_hostname=endpoint.host) if tls else connected)
+            if tls:
+                connected.settimeout(max(deadline - now(), _TIMEOUT_MIN))
+                connected = tls.wrap_socket(connected, server_hostname=name, suppress_ragged_eofs=False)
+            return BlockingSocket(connected, address)
         except BaseException:
             connected.close()
             raise
 
-    async def send(self, data: bytes, deadline: float) -> None:
+    async def send(self, data: bytes, deadline: Deadline) -> None:
         rest = memoryview(data)
-        with suppress(ConnectionError, ssl.SSLEOFError):
+        try:
             while rest:
-                if (timeout := deadline - now()) <= 0:
+                if (timeout := deadline.at - now()) <= 0:
                     raise TimeoutError
                 self._socket.settimeout(timeout)
                 rest = rest[self._socket.send(rest) :]
+                deadline.extend()
+        except (ConnectionError, ssl.SSLEOFError) as error:
+            if is_from_signal(error):
+                raise
 
     async def receive(self, deadline: float) -> bytes:
         self._is_receiving = True
@@ -91,78 +122,92 @@ class BlockingSocket:
         with suppress(OSError):
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
-
-def _connect(endpoint: Endpoint, timeout: float) -> socket.socket:
-    """Like `socket.create_connection`, which would take a signal handler's exception for the failure of an address."""
-    addresses = socket.getaddrinfo(endpoint.host, endpoint.port, 0, socket.SOCK_STREAM)
-    for number, (family, kind, protocol, _, address) in enumerate(addresses, 1):
-        try:
-            with ExitStack() as cleanup:
-                connected = cleanup.enter_context(socket.socket(family, kind, protocol))
-                connected.settimeout(timeout)
-                connected.connect(address)
-                cleanup.pop_all()
-                return connected
-        except OSError as error:
-            if number == len(addresses) or is_from_signal(error):
-                raise
-    raise OSError("the name has no address")
+    def disown(self) -> None:
+        with suppress(OSError):
+            os.close(self._socket.detach())
 
 
 class AsyncSocket(asyncio.Protocol):
-    def __init__(self) -> None:
+    def __init__(self, connected: socket.socket, address: Address) -> None:
+        self._socket, self.address = connected, address
         self._loop = asyncio.get_running_loop()
         self._received = b""
-        self._arrival = self._loop.create_future()
-        self._has_ended = False
+        self._news = self._loop.create_future()
+        self._has_ended = self._is_full = False
         self._error: Exception | None = None
+        _sockets.add(self)
 
     @staticmethod
-    async def connect(endpoint: Endpoint, tls: ssl.SSLContext | None, timeout: float) -> Socket:
-        loop = asyncio.get_running_loop()
-        # Other loops, such as uvloop, cannot try the addresses of a name concurrently.
-        is_standard = isinstance(loop, asyncio.BaseEventLoop)
-        options: dict[str, Any] = {"happy_eyeballs_delay": _NEXT_ADDRESS_DELAY} if is_standard else {}
-        task = loop.create_task(loop.create_connection(AsyncSocket, endpoint.host, endpoint.port, ssl=tls, **options))
+    async def connect(addresses: list[Address], tls: ssl.SSLContext | None, name: str, deadline: float) -> Socket:
+        async def establish() -> AsyncSocket:
+            connected, address = await dial_async(addresses, deadline)
+            new = AsyncSocket(connected, address)
+            await new._loop.create_connection(
+                lambda: new, sock=connected, ssl=tls, server_hostname=name if tls else None
+            )
+            return new
+
+        task = asyncio.create_task(establish())
         try:
             # Before Python 3.12, `asyncio.wait_for` can swallow the caller's cancellation.
-            await asyncio.wait([task], timeout=timeout)
+            await asyncio.wait([task], timeout=deadline - now())
             if not task.done():
                 raise TimeoutError
         except BaseException:
             if not (task.cancel() or task.cancelled() or task.exception()):
-                task.result()[1].close()
+                task.result().close()
             raise
-        return task.result()[1]
+        return task.result()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self._transport.set_write_buffer_limits(_BUFFER_BYTES)
+        self._tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object")
 
     def data_received(self, data: bytes) -> None:
         self._received += data
         if len(self._received) > _BUFFER_BYTES:
             self._transport.pause_reading()
-        wake(self._arrival)
+        wake(self._news)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._has_ended, self._error = True, error
-        wake(self._arrival)
+        wake(self._news)
 
-    async def send(self, data: bytes, deadline: float) -> None:
-        if not self._transport.is_closing():
-            self._transport.write(data)
+    def pause_writing(self) -> None:
+        self._is_full = True
+
+    def resume_writing(self) -> None:
+        self._is_full = False
+        wake(self._news)
+
+    async def send(self, data: bytes, deadline: Deadline) -> None:
+        for start in range(0, len(data), _BUFFER_BYTES):
+            while self._is_full and not (self._received or self._has_ended):
+                if now() >= deadline.at:
+                    raise TimeoutError
+                await self._wait_for_news(deadline.at)
+            if self._transport.is_closing():
+                return
+            self._transport.write(data[start : start + _BUFFER_BYTES])
+            deadline.extend()
+
+    async def _wait_for_news(self, deadline: float) -> None:
+        self._news = self._loop.create_future()
+        await wait_for_wake(self._news, deadline - now())
 
     async def receive(self, deadline: float) -> bytes:
-        if not (self._received or self._has_ended):
-            self._arrival = self._loop.create_future()
-            await wait_for_wake(self._arrival, deadline - now())
+        while not (self._received or self._has_ended):
+            await self._wait_for_news(deadline)
+            if not (self._received or self._has_ended) and now() >= deadline:
+                raise TimeoutError
         data, self._received = self._received, b""
         if len(data) > _BUFFER_BYTES and not self._has_ended:
             self._transport.resume_reading()
         if not data and self._error:
             raise ConnectionError from self._error
-        if not data and not self._has_ended:
-            raise TimeoutError
+        if not data and self._tls:
+            check_close_notify(self._tls)
         return data
 
     def is_quiet(self) -> bool:
@@ -180,3 +225,7 @@ class AsyncSocket(asyncio.Protocol):
         if not (self._has_ended or self._loop.is_closed()):
             self._has_ended = True
             self._transport.abort()
+
+    def disown(self) -> None:
+        # The descriptor stays open, since the inherited event loop still lists its number.
+        self._socket.detach()

@@ -36,7 +36,7 @@ async def cancel_tasks(tasks: Iterable[asyncio.Task[Any]]) -> None:
         await asyncio.wait(running, timeout=0.1)
 
 
-class _Flag:
+class TaskFlag:
     def __init__(self) -> None:
         self._is_set = False
         self._waiters: set[asyncio.Future[None]] = set()
@@ -77,7 +77,7 @@ class TaskRuntime:
         return False
 
     def flag(self) -> Flag:
-        return _Flag()
+        return TaskFlag()
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

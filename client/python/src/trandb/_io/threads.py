@@ -1,5 +1,6 @@
 """The runtime of the blocking client. Its coroutines block, and never suspend."""
 
+import signal
 import sys
 import threading
 import time
@@ -9,8 +10,13 @@ from typing import Any, TypeVar
 
 from .._clock import now
 from .._runtime import Flag, Network, Timer, Work
+from .._signals import is_from_signal
 
 T = TypeVar("T")
+
+# A fault is signalled to the thread that has caused it, and `faulthandler` must see it.
+_FAULTS = ("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL")
+_BLOCKED_SIGNALS = {number for number in signal.valid_signals() if getattr(number, "name", "") not in _FAULTS}
 
 
 def run(call: Coroutine[Any, Any, T]) -> T:
@@ -23,7 +29,7 @@ def run(call: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("the core has awaited something other than its runtime")
 
 
-class _Flag:
+class ThreadFlag:
     """Unlike `threading.Event`, it has no mutex that the exception of a signal handler could leave locked."""
 
     def __init__(self) -> None:
@@ -52,6 +58,11 @@ class _Flag:
         return self._is_set
 
 
+class _Timer(ThreadFlag):
+    def cancel(self) -> None:
+        self.set()
+
+
 class ThreadRuntime:
     def __init__(self, network: Network) -> None:
         self.network = network
@@ -61,7 +72,7 @@ class ThreadRuntime:
         return True
 
     def flag(self) -> Flag:
-        return _Flag()
+        return ThreadFlag()
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
@@ -70,7 +81,7 @@ class ThreadRuntime:
         """A blocking caller has no tasks."""
 
     def spawn(self, work: Work, *, is_cleanup: bool = False) -> bool:
-        done = _Flag()
+        done = ThreadFlag()
 
         def main() -> None:
             try:
@@ -83,15 +94,20 @@ class ThreadRuntime:
         try:
             if is_cleanup:
                 self._cleanups.add(done)
-            has_started = _start(threading.Thread(target=main))
+            has_started = start_thread(main) is not None
         finally:
             if not has_started:
                 self._cleanups.discard(done)
         return has_started
 
     def call_later(self, delay: float, callback: Callable[[], None]) -> Timer | None:
-        timer = threading.Timer(delay, callback)
-        return timer if _start(timer) else None
+        cancelled = _Timer()
+
+        def main() -> None:
+            if not run(cancelled.wait(delay)):
+                callback()
+
+        return cancelled if start_thread(main) else None
 
     async def wait_for_cleanups(self, deadline: float) -> None:
         if not sys.is_finalizing():
@@ -102,13 +118,27 @@ class ThreadRuntime:
         self.network.close()
 
 
-def _start(thread: threading.Thread) -> bool:
+def start_thread(target: Callable[[], None], name: str = "trandb") -> threading.Thread | None:
+    """Starts a daemon thread that blocks signals. Returns `None` if no thread can start.
+
+    The thread would otherwise take a signal that the program blocks later, such as one for `sigwait`.
+    """
     # No other thread runs while the interpreter is finalized. Before Python 3.12, `start` would wait for ever.
     if sys.is_finalizing():
-        return False
-    thread.name, thread.daemon = "trandb", True
+        return None
+    starter = threading.get_native_id()
+
+    def main() -> None:
+        # A thread of gevent shares the mask of its starter.
+        if hasattr(signal, "pthread_sigmask") and threading.get_native_id() != starter:
+            signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED_SIGNALS)
+        target()
+
+    thread = threading.Thread(target=main, name=name, daemon=True)
     try:
         thread.start()
-    except RuntimeError:
-        return False
-    return True
+    except RuntimeError as error:
+        if is_from_signal(error):
+            raise
+        return None
+    return thread

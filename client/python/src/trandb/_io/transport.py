@@ -6,15 +6,15 @@ from contextlib import suppress
 import anyio
 import httpx
 
-from .._clock import now
+from .._clock import Deadline, now
 from .._endpoints import Endpoint
-from .._http import RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
+from .._http import CLIENT_HEADERS, RESPONSE_BYTES_MAX, Request, Response, is_event_stream, timed_out, too_large
 from .._settings import Settings
-from .failures import broken
+from .failures import broken, check_close_notify
 from .tasks import cancel_tasks
 
 _ERRORS = (httpx.TransportError, OSError, anyio.ClosedResourceError, anyio.BrokenResourceError)
-_UNSENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+_UNSENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 
 
 class TransportNetwork:
@@ -23,48 +23,63 @@ class TransportNetwork:
             raise TypeError("the transport of either client must be asynchronous, such as httpx.AsyncHTTPTransport")
         self._transport, self._settings = transport, settings
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: float) -> Response:
-        sent_at = now()
-        timeout = deadline - sent_at
-        sent = httpx.Request(
-            request.method,
-            f"{endpoint}{request.target}",
-            headers={**self._settings.headers, **request.headers},
-            content=request.body,
-            # The connection's timeout comes first, since only that one proves that nothing was sent.
-            extensions={"timeout": {"connect": min(self._settings.connect_timeout, 0.9 * timeout)}},
-        )
+    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+        sent_at, content = now(), bytearray()
         try:
-            with anyio.move_on_after(timeout):
-                head = await self._transport.handle_async_request(sent)
+            with anyio.move_on_after(deadline.at - sent_at) as scope:
+                head = await self._transport.handle_async_request(self._encode(endpoint, request, deadline))
                 body = _Body(endpoint, head)
                 if is_event_stream(request, head.status_code, head.headers):
                     return Response(head.status_code, head.headers, b"", sent_at, body)
-                return Response(head.status_code, head.headers, await body.read_all(), sent_at)
+                try:
+                    async for chunk in body.chunks:
+                        content += chunk
+                        if len(content) > RESPONSE_BYTES_MAX:
+                            raise too_large()
+                        deadline.extend()
+                        scope.deadline = anyio.current_time() + deadline.at - now()
+                finally:
+                    await body.close()
+                _check_end(request, head)
+                return Response(head.status_code, head.headers, bytes(content), sent_at)
         except _ERRORS as error:
             raise broken(endpoint, error, is_unsent=isinstance(error, _UNSENT)) from error
-        raise timed_out(endpoint, timeout)
+        raise timed_out(endpoint, deadline.at - sent_at, len(content))
+
+    def _encode(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> httpx.Request:
+        headers = {"Host": endpoint.host_header, **CLIENT_HEADERS, **request.headers}
+        if token := self._settings.token.text:
+            headers["Authorization"] = f"Bearer {token}"
+        # These timeouts end before the attempt does, since only they prove that nothing was sent.
+        early = 0.9 * (deadline.at - now())
+        timeouts = {"pool": early, "connect": min(deadline.connect_timeout, early)}
+        return httpx.Request(
+            request.method,
+            f"{endpoint}{request.target}",
+            headers=headers,
+            content=request.body,
+            extensions={"timeout": timeouts}
+            | ({"sni_hostname": endpoint.name} if endpoint.name != endpoint.host else {}),
+        )
 
     def close(self) -> None:
         """The transport belongs to the caller."""
 
 
+def _check_end(request: Request, response: httpx.Response) -> None:
+    """Raises if a body without a length has ended by a cut of TLS."""
+    has_length = "content-length" in response.headers or "transfer-encoding" in response.headers
+    if has_length or response.status_code != 200 or request.method == "HEAD" or response.http_version == "HTTP/2":
+        return
+    if (stream := response.extensions.get("network_stream")) and (tls := stream.get_extra_info("ssl_object")):
+        check_close_notify(tls)
+
+
 class _Body:
     def __init__(self, endpoint: Endpoint, response: httpx.Response) -> None:
         assert isinstance(response.stream, httpx.AsyncByteStream)
-        self._endpoint, self._response, self._chunks = endpoint, response, aiter(response.stream)
+        self._endpoint, self._response, self.chunks = endpoint, response, aiter(response.stream)
         self._reading: asyncio.Task[bytes | Exception] | None = None
-
-    async def read_all(self) -> bytes:
-        body = bytearray()
-        try:
-            async for chunk in self._chunks:
-                body += chunk
-                if len(body) > RESPONSE_BYTES_MAX:
-                    raise too_large()
-        finally:
-            await self.close()
-        return bytes(body)
 
     async def read(self, deadline: float) -> bytes:
         # httpx closes a response whose read is cancelled, so a task carries the read beyond a timeout.
@@ -81,7 +96,7 @@ class _Body:
     async def _next_chunk(self) -> bytes | Exception:
         # As a result, an error can wait for its reader without a warning of asyncio.
         try:
-            async for chunk in self._chunks:
+            async for chunk in self.chunks:
                 if chunk:
                     return chunk
         except _ERRORS as error:

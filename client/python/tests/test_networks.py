@@ -1,0 +1,342 @@
+"""Names, addresses, slow links, cut connections and certificates, for each way of doing I/O."""
+
+import asyncio
+import inspect
+import pickle
+import socket
+import ssl
+import threading
+from contextlib import ExitStack, suppress
+
+import anyio
+import httpx
+import pytest
+from support import PATIENT, TIMEOUT, Network, command, eventually, problem, reserve_address
+
+import trandb
+from trandb import Check, Write
+from trandb.testing import TestServer
+
+UNFRAMED = b'HTTP/1.0 200 OK\r\nETag: "e1-1"\r\n\r\nvalue'
+ONCE = PATIENT | {"retries": 0}
+BUILT_IN = pytest.mark.parametrize("connect", ["blocking", "asyncio"], indirect=True)
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture(params=["blocking", "asyncio", "transport"])
+def connect(request, stack):
+    """Returns a function that makes a client. That is a function of a method's name and arguments."""
+    loop = asyncio.new_event_loop()
+    stack.callback(loop.close)
+
+    def finish(result):
+        return loop.run_until_complete(result) if inspect.isawaitable(result) else result
+
+    def make(endpoints, **options):
+        if request.param == "transport":
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            if "ca_cert" in options:
+                tls.load_verify_locations(options.pop("ca_cert"))
+            options["transport"] = httpx.AsyncHTTPTransport(verify=tls)
+            stack.callback(lambda: finish(options["transport"].aclose()))
+        client = (trandb.Client if request.param == "blocking" else trandb.AsyncClient)(endpoints, **ONCE | options)
+        stack.callback(lambda: finish(client.close()))
+        return lambda name, *arguments: finish(getattr(client, name)(*arguments))
+
+    return make
+
+
+@pytest.fixture(scope="module")
+def certs(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("tls")
+    command("certs", "certs", "--host", "db.invalid", "--host", "127.0.0.1", cwd=folder)
+    return folder / "certs"
+
+
+@pytest.fixture(scope="module")
+def tls_server(certs):
+    flags = ["--tls-cert", certs / "server.pem", "--tls-key", certs / "server.key", "--allowed-hosts", "db.invalid"]
+    with TestServer(*flags) as server:
+        yield server
+
+
+def port_of(url):
+    return int(url.rsplit(":", 1)[1])
+
+
+def resolve_to(monkeypatch, *ports):
+    """Gives every name these ports of the loopback interface as its addresses."""
+    rows = [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", ("127.0.0.1", port)) for port in ports]
+    monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: rows)
+
+
+def dead_port(stack):
+    """A listener with a full queue ignores further connections."""
+    address = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=0)).getsockname()
+    stack.enter_context(socket.create_connection(address))
+    return address[1]
+
+
+def serve(stack, respond, count=1, host="127.0.0.1", family=socket.AF_INET):
+    """Calls `respond` with each of `count` connections. Returns the port."""
+    listener = stack.enter_context(socket.create_server((host, 0), family=family))
+
+    def run():
+        for _ in range(count):
+            with suppress(OSError), listener.accept()[0] as connection:
+                respond(connection)
+
+    threading.Thread(target=run, daemon=True).start()
+    return listener.getsockname()[1]
+
+
+def respond_and_close(connection):
+    connection.recv(65536)
+    connection.sendall(UNFRAMED)
+
+
+@pytest.mark.parametrize("is_cut", [True, False])
+def test_a_body_without_a_length_needs_the_closing_alert_of_tls(connect, stack, certs, is_cut):
+    def respond(connection):
+        with tls.wrap_socket(connection, server_side=True) as secured:
+            respond_and_close(secured)
+            if not is_cut:
+                secured.unwrap()
+
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certs / "server.pem", certs / "server.key")
+    call = connect(f"https://127.0.0.1:{serve(stack, respond)}", ca_cert=certs / "ca.pem")
+    if is_cut:
+        with pytest.raises(trandb.UnavailableError, match="broke"):
+            call("get_value", "k")
+    else:
+        assert call("get_value", "k") == b"value"
+
+
+@BUILT_IN
+def test_a_dead_address_is_passed_and_remembered(connect, stack, monkeypatch, clock):
+    def record(self, address):
+        ports.append(address[1])
+        real(self, address)
+
+    dead, live, ports, real = dead_port(stack), serve(stack, respond_and_close, 2), [], socket.socket.connect
+    resolve_to(monkeypatch, dead, live)
+    monkeypatch.setattr(socket.socket, "connect", record)
+    clock.is_stopped = True
+    call = connect("db.invalid:1")
+    assert call("get", "k") and call("get", "k")
+    assert ports == [dead, live, live]
+
+
+@BUILT_IN
+def test_a_refusing_address_is_passed(connect, stack, monkeypatch):
+    resolve_to(monkeypatch, port_of(reserve_address(stack)), serve(stack, respond_and_close))
+    assert connect("db.invalid:1")("get", "k")
+
+
+@BUILT_IN
+def test_a_lookup_that_hangs_ends_its_attempt_and_is_shared(connect, stack, monkeypatch):
+    def look_up(*_, **__):
+        lookups.append(None)
+        # Only a failing test waits this long.
+        released.wait(10)
+        raise socket.gaierror("no answer from the name server")
+
+    lookups, released = [], threading.Event()
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    call = connect("db.invalid:1", connect_timeout=0.01, retries=2)
+    stack.callback(released.set)
+    with pytest.raises(trandb.UnavailableError, match=r"lookup .* not ended.*3 attempts"):
+        call("get", "k")
+    assert len(lookups) <= 1
+
+
+def test_dead_endpoints_leave_time_for_the_last_one(clock):
+    def respond(request):
+        if request.url.host != "live":
+            clock.suspend(request.extensions["timeout"]["connect"] + 1)
+            raise httpx.ConnectTimeout("ignored by the test")
+        return httpx.Response(200, json={})
+
+    clock.is_stopped = True
+    options = {"timeout": 100, "attempt_timeout": 100, "connect_timeout": 50, "transport": httpx.MockTransport(respond)}
+    with trandb.Client(",".join([*10 * ["dead:1"], "live:1"]), **options) as db:
+        assert db.limits() == {}
+
+
+def test_repeated_probes_reach_all_endpoints(connect, stack, server):
+    call = connect([reserve_address(stack), reserve_address(stack), server.url])
+    assert [call("is_ready") for _ in range(4)] == [False, False, True, True]
+
+
+def test_a_final_dot_changes_nothing(connect, certs, tls_server, monkeypatch):
+    resolve_to(monkeypatch, port := port_of(tls_server.url))
+    assert connect(f"https://db.invalid.:{port}", ca_cert=certs / "ca.pem")("get", "k") is None
+
+
+@BUILT_IN
+@pytest.mark.parametrize("sign", ["%", "%25"])
+def test_an_address_may_have_a_zone(connect, stack, sign):
+    def respond(connection):
+        requests.append(connection.recv(65536))
+        connection.sendall(UNFRAMED)
+
+    requests = []
+    try:
+        port = serve(stack, respond, 1, "::1", socket.AF_INET6)
+    except OSError:
+        pytest.skip("the machine has no IPv6")
+    assert connect(f"[::1{sign}{socket.if_indextoname(1)}]:{port}")("get", "k")
+    assert f"Host: [::1]:{port}\r\n".encode() in requests[0]
+
+
+def test_the_variable_may_end_with_a_comma(monkeypatch):
+    monkeypatch.setenv("TRANDB_ENDPOINT", "a:1, b:1, ")
+    assert repr(trandb.Client()) == "<trandb client of http://a:1, http://b:1>"
+
+
+def test_a_refused_certificate_is_not_retried(connect, tls_server, server):
+    with pytest.raises(
+        trandb.UnavailableError, match=r"VERIFY_FAILED.*2 attempts\); the write did not happen$"
+    ) as raised:
+        connect([tls_server.url] * 2, retries=3)("put", "k", "")
+    assert raised.type is trandb.CertificateError and not raised.value.retryable
+    assert connect([tls_server.url, server.url])("put", "k", "")
+
+
+@pytest.fixture
+def slow_link(monkeypatch, clock):
+    """Each 32 KiB take one second of the clock, in both directions."""
+    send, recv = socket.socket.send, socket.socket.recv
+
+    def slow_send(self, data):
+        clock.suspend((size := send(self, data[:32_768])) / 32_768)
+        return size
+
+    def slow_recv(self, size):
+        clock.suspend(len(data := recv(self, min(size, 32_768))) / 32_768)
+        return data
+
+    clock.is_stopped = True
+    monkeypatch.setattr(socket.socket, "send", slow_send)
+    monkeypatch.setattr(socket.socket, "recv", slow_recv)
+
+
+@BUILT_IN
+def test_an_attempt_lasts_while_bytes_flow(connect, server, slow_link):
+    call, value = connect(server.url, timeout=200, attempt_timeout=50), bytes(4 << 20)
+    assert call("put", "k", value) and call("get_value", "k") == value
+
+
+@BUILT_IN
+def test_the_timeout_ends_a_response_that_still_flows(connect, server, rival, request):
+    rival.put("k", bytes(4 << 20))
+    rival.close()
+    request.getfixturevalue("slow_link")
+    with pytest.raises(trandb.UnavailableError, match=r"only \d+ bytes of the response within 60 s"):
+        connect(server.url, timeout=60, attempt_timeout=50)("get", "k")
+
+
+def test_an_attempt_of_a_transport_lasts_while_bytes_flow(clock):
+    async def body():
+        for _ in range(3):
+            deadlines.append(anyio.current_effective_deadline())
+            yield b"x"
+
+    deadlines = []
+    transport = httpx.MockTransport(lambda _: httpx.Response(200, headers={"ETag": '"e1-1"'}, content=body()))
+    clock.is_stopped = True
+    with trandb.Client("mock:1", **ONCE, transport=transport) as db:
+        assert db.get_value("k") == b"xxx"
+    assert deadlines[0] < deadlines[1] < deadlines[2]
+
+
+def test_a_write_that_a_proxy_never_got_is_no_unknown_outcome():
+    def respond(_):
+        raise httpx.ProxyError("403 Forbidden")
+
+    db = trandb.Client("mock:1", **ONCE, transport=httpx.MockTransport(respond))
+    with db, pytest.raises(trandb.UnavailableError, match="did not happen"):
+        db.put("k", "")
+
+
+@pytest.mark.parametrize(
+    "call",
+    [lambda db: db.stale(1).get("k"), lambda db: db.put("k", ""), lambda db: db.watch()],
+    ids=["read", "write", "watch"],
+)
+def test_a_dead_node_hides_no_answer(call):
+    async def respond(request, _):
+        if request.url.host == "dead":
+            raise httpx.ConnectError("refused by the test")
+        return problem(503, "shard_unavailable", reason="too_stale")
+
+    db = trandb.Client("live:1,dead:1", **ONCE, transport=Network(respond))
+    with db, pytest.raises(trandb.UnavailableError, match=r"shard_unavailable.*dead:1: no connection") as raised:
+        call(db)
+    assert raised.value.reason == "too_stale"
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    """A server, and its token for the prefix `a/`."""
+    tokens = tmp_path_factory.mktemp("access") / "tokens"
+    token = command("token", "new", "--name", "app", "--read", "a/", "--write", "a/", "--append", tokens)
+    with TestServer("--tokens", tokens) as server:
+        yield server, token
+
+
+@pytest.mark.parametrize(
+    ("call", "subject"),
+    [
+        (lambda db: db.put("b/é", ""), "key 'b/é'"),
+        (lambda db: db.get_many(["a/1", "b/1"]), "key 'b/1'"),
+        (lambda db: db.put_many({"a/1": "", "b/1": "", "a/2": ""}), "key 'b/1'"),
+        (lambda db: db.commit(checks=[Check.empty("b/")], writes=[Write.put("a/1", "")]), "prefix 'b/'"),
+    ],
+)
+def test_a_refusal_names_its_key(guarded, call, subject):
+    server, token = guarded
+    with server.client(**PATIENT, token=token) as db, pytest.raises(trandb.AccessError, match=subject):
+        call(db)
+
+
+def test_a_renewed_token_file_is_read_again(connect, guarded, tmp_path, monkeypatch):
+    (server, token), file = guarded, tmp_path / "token"
+    file.write_text("expired")
+    monkeypatch.chdir(tmp_path)
+    call = connect(server.url, token_file="token")
+    copy = pickle.loads(pickle.dumps(trandb.Client(server.url, **ONCE, token_file="token")))
+    monkeypatch.chdir("/")
+    for text in ("expired", "", "also wrong"):
+        file.write_text(text)
+        with pytest.raises(trandb.AccessError):
+            call("put", "a/1", "")
+    file.write_text(token)
+    with copy:
+        assert call("put", "a/1", "") == copy.stat("a/1").version
+
+
+def test_a_watch_outlasts_the_renewal_of_its_token(tmp_path):
+    def issue(name):
+        token = command("token", "new", "--name", name, "--read", "a/", "--write", "a/", "--append", tmp_path / name)
+        (tmp_path / "token").write_text(token)
+        (tmp_path / name).replace(tmp_path / "tokens")
+        return token
+
+    issue("old")
+    with TestServer("--tokens", tmp_path / "tokens") as server:
+        watch = server.client(**PATIENT, token_file=tmp_path / "token").watch("a/")
+        writer = server.client(**PATIENT, token=issue("new"))
+
+        def write():
+            with suppress(trandb.AccessError):
+                return writer.put("a/1", "")
+
+        eventually(write)
+        assert watch.next(TIMEOUT).changes[0].key == "a/1"
