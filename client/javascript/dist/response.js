@@ -43,7 +43,7 @@ export const RECEIPT_HEADER = "trandb-receipt";
       isTransient: !isRefused,
       blamesEndpoint: true
     };
-    return new Failure(describeNetworkError(cause), details);
+    return new Failure((isRefused ? "a certificate was refused: " : "") + describeNetworkError(cause), details);
   }
   static invalid(what, cause) {
     return new Failure(`the response ${what}`, {

@@ -4,7 +4,7 @@ import { type Problem, TranDBError } from "./errors.js";
 import { Failure } from "./response.js";
 import type { Settings } from "./settings.js";
 import { type Moment } from "./time.js";
-import type { HttpRequest, HttpResponse, Transport } from "./transport.js";
+import { type HttpRequest, type HttpResponse, type Transport } from "./transport.js";
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
     readonly signal?: AbortSignal;

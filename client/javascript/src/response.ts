@@ -51,7 +51,7 @@ export class Failure extends Error {
     const isRefused = isCertificateFailure(cause);
     const isOpen = !isUnsent && !isRefused && !isConnectFailure(cause);
     const details = { cause, isOpen, isUnsent, isTransient: !isRefused, blamesEndpoint: true };
-    return new Failure(describeNetworkError(cause), details);
+    return new Failure((isRefused ? "a certificate was refused: " : "") + describeNetworkError(cause), details);
   }
 
   static invalid(what: string, cause?: unknown): Failure {

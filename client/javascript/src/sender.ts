@@ -9,13 +9,15 @@ import { Failure, readNothing } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, type Moment, moment, now, onAbort, sleep, startTimer } from "./time.ts";
-import type { HttpRequest, HttpResponse, Transport } from "./transport.ts";
+import { type HttpRequest, type HttpResponse, PIECE_BYTES, type Transport } from "./transport.ts";
 
 const RETRY_DELAY_MS_MIN = 50;
 const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
 /** A proxy waits at least this long for a node before it sends the request to another one. */
 const PROXY_PATIENCE_MS = 1000;
+/** The speed that is assumed for the buffered part of a request. */
+const BUFFERED_BYTES_PER_MS = 1000;
 
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
@@ -190,7 +192,10 @@ export class Sender {
   /** Ends after `silenceMs` without progress, or at `deadline`, even if a custom `fetch` ignores its signal. */
   #attempt<T>(call: Call<T>, endpoint: string, silenceMs: number, deadline: number): Promise<Success<T> | Failure> {
     return new Promise((resolve) => {
-      let progressAt: number | undefined;
+      // The end of a long body travels unseen, from the buffers of the system or of a proxy.
+      const length = call.body?.length ?? 0;
+      const bufferedMs = length > PIECE_BYTES ? Math.min(length / BUFFERED_BYTES_PER_MS, silenceMs) : 0;
+      let progressAt = bufferedMs > 0 ? now() : undefined;
       const pending = this.transport.send(endpoint, this.#toRequest(call, () => progressAt = now()));
       let detach = () => {};
       const end = (outcome: Success<T> | Failure) => {
@@ -202,11 +207,12 @@ export class Sender {
       };
       const giveUp = (message: string) => end(Failure.unanswered(message, pending.isUnsent?.()));
       const onTimer = () => {
-        const time = `${Math.round(silenceMs)} ms`;
-        if (progressAt === undefined) giveUp(`no ${pending.isUnsent?.() ? "connection" : "response"} within ${time}`);
-        else if (now() >= progressAt + silenceMs) giveUp(`the transfer has stood still for ${time}`);
-        else if (now() >= deadline) giveUp("the transfer has not ended within the call's timeoutMs");
-        else cancelTimer = startTimer(Math.min(progressAt + silenceMs, deadline) - now(), onTimer);
+        if (pending.isUnsent?.()) return giveUp(`no connection within ${Math.round(silenceMs)} ms`);
+        if (progressAt === undefined) return giveUp(`no response within ${Math.round(silenceMs)} ms`);
+        const limitMs = silenceMs + bufferedMs;
+        if (now() >= progressAt + limitMs) return giveUp(`the transfer has stood still for ${Math.round(limitMs)} ms`);
+        if (now() >= deadline) return giveUp("the transfer has not ended within the call's timeoutMs");
+        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer);
       };
       let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
       if (call.signal) detach = onAbort(call.signal, () => giveUp("the call was cancelled"));

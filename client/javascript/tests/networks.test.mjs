@@ -92,12 +92,12 @@ test("an attempt lasts while its response arrives, up to the call's time limit",
 test("an attempt lasts while its request leaves", async (t) => {
   const advance = stopTime(t);
   const { connect } = net;
-  // The buffers of the loopback interface would take the whole body at once. This socket takes 1,000 bytes in each ms.
+  // The buffers of the loopback interface would take the whole body at once. This socket takes 500 bytes in each ms.
   t.mock.method(net, "connect", (options) => {
     const socket = connect(options);
     for (const name of ["_write", "_writev"]) {
       const write = socket[name].bind(socket);
-      socket[name] = (...args) => advance(socket.writableLength / 1000).then(() => write(...args));
+      socket[name] = (...args) => advance(socket.writableLength / 500).then(() => write(...args));
     }
     return socket;
   });
@@ -108,6 +108,15 @@ test("an attempt lasts while its request leaves", async (t) => {
   const client = open(t, await listen(t, server), { attemptTimeoutMs: 400, retries: 0 });
   const value = "0123456789".repeat(60_000);
   assert.ok((await client.commit({ checks: [{ key: "k", value }] })).id === value);
+});
+
+test("a long request has time to leave buffers that hide its progress", async (t) => {
+  const advance = stopTime(t);
+  const fetch = () => advance(700).then(() => Response.json({ outcome: "committed", versions: {} }));
+  const client = open(t, "db.invalid:1", { fetch, attemptTimeoutMs: 400, retries: 0 });
+  const check = (bytes) => client.commit({ checks: [{ key: "k", value: "x".repeat(bytes) }] });
+  await check(600_000);
+  await assert.rejects(check(600), /no response within 400 ms/);
 });
 
 test("a call reaches the last endpoint behind many silent ones", async (t) => {
