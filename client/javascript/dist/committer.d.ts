@@ -13,6 +13,8 @@ export interface WriteOptions extends CallOptions {
      */
     readonly id?: string;
 }
+/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */
+export declare function asInternal<T extends WriteOptions>(options: T): T;
 /** The outcome of a write, as the server reports it. */
 export type Outcome = "committed" | "not_committed" | "in_progress";
 /** The writes of a client. */
@@ -20,7 +22,7 @@ export declare class Committer {
     #private;
     readonly functions: TransactionFunctions;
     constructor(sender: Sender);
-    commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed>;
+    commit(operations: Operations, options: WriteOptions): Promise<Committed>;
     /** Returns `null` if the server does not know the write. */
     outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null>;
     abort(id: string, signal: AbortSignal | undefined): Promise<Outcome>;

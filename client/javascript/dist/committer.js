@@ -7,11 +7,18 @@ import { Acknowledgements, toMembers } from "./acknowledgements.js";
 import { checkId } from "./arguments.js";
 import { newId } from "./bytes.js";
 import { ConflictError, onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.js";
-import { encodeOperations, IS_PLANNED, readCommitted, warnOfZeroBound } from "./operations.js";
+import { encodeOperations, readCommitted, warnOfZeroBound } from "./operations.js";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.js";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.js";
 import { moment } from "./time.js";
 import { TransactionFunctions } from "./transaction_functions.js";
+const IS_INTERNAL = Symbol("is internal");
+/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */ export function asInternal(options) {
+  return {
+    ...options,
+    [IS_INTERNAL]: true
+  };
+}
 const SERVER_TIMEOUT_MS_MAX = 60_000;
 const RESOLVE_TIMEOUT_MS_MIN = 5000;
 /** The statuses with which a transaction has run and failed. Every copy of it fails too. */ const FINAL_STATUSES = [
@@ -28,9 +35,10 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     this.#sender = sender;
     this.#acknowledgements = new Acknowledgements(sender);
   }
-  async commit(operations, { id, signal }) {
+  async commit(operations, options) {
+    const { id, signal } = options;
     const encoded = encodeOperations(operations);
-    if (encoded.hasWrites && !(IS_PLANNED in operations)) {
+    if (encoded.hasWrites && !(IS_INTERNAL in options)) {
       this.functions.inspectWrite(encoded.home);
       warnOfZeroBound(operations);
     }
@@ -115,7 +123,7 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       signal,
       firstSent,
       read,
-      keyOf: operations.keyOf
+      targetOf: operations.targetOf
     };
   }
   async #write(operations, ownId, signal) {

@@ -5,7 +5,7 @@ import { Failure } from "./response.js";
  * Returns the last failure, and a message that also has the most telling one. For example, one node may have said
  * `too_stale` while the others were down. The failure then has that node's `code` and `reason`.
  */
-export function summarize(attempts, key) {
+export function summarize(attempts, { key, prefix } = {}) {
   const last = attempts.at(-1);
   const { isTransient, blamesEndpoint } = last.failure.details;
   const telling = attempts.reduce((best, next)=>rank(next) >= rank(best) ? next : best);
@@ -15,7 +15,8 @@ export function summarize(attempts, key) {
     message += `; another attempt got ${describe(telling)}`;
   }
   const notes = [];
-  if (key !== undefined && !message.includes(JSON.stringify(key))) notes.push(`for the key ${JSON.stringify(key)}`);
+  const name = (key || prefix) && JSON.stringify(key || prefix);
+  if (name && !message.includes(name)) notes.push(`for the ${key ? "key" : "prefix"} ${name}`);
   if (attempts.length > 1) notes.push(`after ${attempts.length} attempts`);
   if (notes.length > 0) message += ` (${notes.join(", ")})`;
   if (isFinal || attempts.length === 1) return {

@@ -1,6 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
 import { checkFields, checkKey, keyPath, signalOf, toBytes, toTtl } from "./arguments.js";
+import { asInternal } from "./committer.js";
 import { fencingToken } from "./entry.js";
 import { ConflictError, InvalidArgumentError, LeaseEndedError, onCode, ResultLostError, TranDBError, UnknownOutcomeError } from "./errors.js";
 import { Lease } from "./lease.js";
@@ -56,12 +57,12 @@ export class Lock {
     } : {
       ttl
     };
-    const put = (id)=>client.put(key, value, {
+    const put = (id)=>client.put(key, value, asInternal({
         ifVersion: null,
         id,
         signal,
         ...lifetime
-      });
+      }));
     let version;
     try {
       version = await (isWaiter ? putThroughOutage(put, sentAt, signal) : put());
@@ -165,10 +166,10 @@ export class Lock {
     const heldMs = now() - this.#acquiredAt;
     // A waiter of this client may see the release before its response arrives.
     beginPause(this.#context, this.key, heldMs);
-    const deletion = this.#context.client.delete(this.key, {
+    const deletion = this.#context.client.delete(this.key, asInternal({
       ifVersion: this.version,
       signal
-    });
+    }));
     const wasHeld = await deletion.then(()=>true, onCode("conflict", false)).catch((error)=>{
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, ()=>this.#delete(how));
       throw error;

@@ -2,6 +2,7 @@
 import { type Integer, type Value } from "./arguments.js";
 import { type Entry } from "./entry.js";
 import { type Problem } from "./errors.js";
+import type { Target } from "./failed_attempts.js";
 import { type Bounds, type Page, type VersionedRange } from "./range.js";
 import type { HttpResponse } from "./transport.js";
 /** A session, or its id. */
@@ -79,8 +80,6 @@ export interface Operations {
     readonly reads?: readonly Read[];
     readonly writes?: readonly Write[];
 }
-/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */
-export declare const IS_PLANNED: unique symbol;
 /** A committed transaction. */
 export interface Committed {
     /** `undefined` if the transaction has needed no request. */
@@ -106,8 +105,8 @@ export interface EncodedOperations {
     readonly readCount: number;
     /** The key whose shard keeps the outcome. */
     readonly home: string;
-    /** Returns the key that an error concerns: that of the operation which the server blames, or else the only one. */
-    readonly keyOf: (problem: Problem | undefined) => string | undefined;
+    /** Returns the target of the operation that the server blames, or else the only key. */
+    readonly targetOf: (problem: Problem | undefined) => Target | undefined;
 }
 export declare function sessionId(session: unknown): string;
 export declare function encodeOperations(operations: Operations): EncodedOperations;

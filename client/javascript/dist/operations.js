@@ -7,7 +7,6 @@ import { InvalidArgumentError } from "./errors.js";
 import { pageOfRow } from "./range.js";
 import { Failure, readJson } from "./response.js";
 import { warnOnce } from "./warnings.js";
-/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */ export const IS_PLANNED = Symbol("is planned");
 const encodeKey = (key)=>JSON.stringify(checkKey(key));
 /** The name of each field in JSON, and the function that checks and encodes it. The server checks their combinations. */ const FIELDS = {
   op: [
@@ -149,7 +148,7 @@ export function encodeOperations(operations) {
     if (write.key === undefined) checkDefined(write, TARGET);
   }
   const home = homeOf(checks, reads, writes);
-  const keyOf = (problem)=>blamedKey({
+  const targetOf = (problem)=>blamedTarget({
       checks,
       reads,
       writes
@@ -159,17 +158,19 @@ export function encodeOperations(operations) {
     hasWrites: writes.length > 0,
     readCount: reads.length,
     home,
-    keyOf
+    targetOf
   };
 }
-function blamedKey(lists, problem) {
+function blamedTarget(lists, problem) {
   const [, list, index] = /^(checks|reads|writes)\[(\d+)\]/.exec(String(problem?.at)) ?? [];
-  if (list) return lists[list][Number(index)]?.key;
-  if (problem?.failed?.length) return problem.failed[0].key;
+  if (list) return lists[list][Number(index)];
+  if (problem?.failed?.length) return problem.failed[0];
   const keys = new Set(Object.values(lists).flat().map(({ key })=>key));
-  return keys.size === 1 ? [
-    ...keys
-  ][0] : undefined;
+  return keys.size === 1 ? {
+    key: [
+      ...keys
+    ][0]
+  } : undefined;
 }
 /** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */ export function warnOfZeroBound({ checks = [], writes = [] }) {
   for (const check of checks){

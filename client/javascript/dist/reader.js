@@ -141,7 +141,9 @@ export const PAGE_FIELDS = [
       path,
       signal,
       read,
-      keyOf: ()=>key
+      targetOf: ()=>({
+          key
+        })
     }).catch(onCode("key_not_found", null));
   }
   async #readRange(route, range, options, limitMax, delimiters = []) {
@@ -168,7 +170,8 @@ export const PAGE_FIELDS = [
       method: "GET",
       path,
       signal,
-      read
+      read,
+      targetOf: ()=>toRange(range)
     });
     if (consistent && body.consistent === false) {
       throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");

@@ -1,6 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { Endpoints } from "./endpoints.js";
 import { type Problem, TranDBError } from "./errors.js";
+import { type Target } from "./failed_attempts.js";
 import { Failure } from "./response.js";
 import type { Settings } from "./settings.js";
 import { type Moment } from "./time.js";
@@ -12,8 +13,8 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
     readonly firstSent?: Moment;
     /** Receives the response of each attempt, whatever its status. */
     readonly onResponse?: (response: HttpResponse) => void;
-    /** Returns the key that the message of a failure names. */
-    readonly keyOf?: (problem: Problem | undefined) => string | undefined;
+    /** Returns the key or the prefix that the message of a failure names. */
+    readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
     /** Reads a successful response. */
     readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }

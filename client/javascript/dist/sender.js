@@ -118,7 +118,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     }
     const wasSent = failed.some(({ failure })=>!failure.details.isUnsent);
     return {
-      ...summarize(failed, call.keyOf?.(failed.at(-1).failure.details.problem)),
+      ...summarize(failed, call.targetOf?.(failed.at(-1).failure.details.problem)),
       isOpen,
       wasSlow,
       wasSent

@@ -1,9 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 import { checkId } from "./arguments.js";
-import { earlierCallError } from "./committer.js";
+import { asInternal, earlierCallError } from "./committer.js";
 import { ConflictError, TranDBError, UnmetConditionError } from "./errors.js";
-import { IS_PLANNED } from "./operations.js";
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ export async function commitState(client, state, options) {
   const { id, signal } = options;
   if (id !== undefined) checkId(id);
@@ -30,12 +29,10 @@ import { IS_PLANNED } from "./operations.js";
     };
   }
   try {
-    const operations = {
+    const committed = await client.commit({
       checks: reads.concat(conditions),
-      writes,
-      [IS_PLANNED]: true
-    };
-    const committed = await client.commit(operations, options);
+      writes
+    }, asInternal(options));
     state.completeResults(committed);
     return committed;
   } catch (error) {

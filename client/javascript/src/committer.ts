@@ -18,7 +18,6 @@ import {
   type Committed,
   type EncodedOperations,
   encodeOperations,
-  IS_PLANNED,
   type Operations,
   readCommitted,
   warnOfZeroBound,
@@ -38,6 +37,13 @@ export interface WriteOptions extends CallOptions {
    * causes an `UnknownOutcomeError` even if nothing was sent, since an earlier call may have used the id.
    */
   readonly id?: string;
+}
+
+const IS_INTERNAL = Symbol("is internal");
+
+/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */
+export function asInternal<T extends WriteOptions>(options: T): T {
+  return { ...options, [IS_INTERNAL]: true };
 }
 
 /** The outcome of a write, as the server reports it. */
@@ -61,9 +67,10 @@ export class Committer {
     this.#acknowledgements = new Acknowledgements(sender);
   }
 
-  async commit(operations: Operations, { id, signal }: WriteOptions): Promise<Committed> {
+  async commit(operations: Operations, options: WriteOptions): Promise<Committed> {
+    const { id, signal } = options;
     const encoded = encodeOperations(operations);
-    if (encoded.hasWrites && !(IS_PLANNED in operations)) {
+    if (encoded.hasWrites && !(IS_INTERNAL in options)) {
       this.functions.inspectWrite(encoded.home);
       warnOfZeroBound(operations);
     }
@@ -135,7 +142,7 @@ export class Committer {
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
-    return { method: "POST", path: "/transactions", body, signal, firstSent, read, keyOf: operations.keyOf };
+    return { method: "POST", path: "/transactions", body, signal, firstSent, read, targetOf: operations.targetOf };
   }
 
   async #write(operations: EncodedOperations, ownId?: string, signal?: AbortSignal): Promise<Committed> {

@@ -8,11 +8,20 @@ export interface FailedAttempt {
   readonly failure: Failure;
 }
 
+/** The key or the range of an operation. */
+export interface Target {
+  readonly key?: string;
+  readonly prefix?: string;
+}
+
 /**
  * Returns the last failure, and a message that also has the most telling one. For example, one node may have said
  * `too_stale` while the others were down. The failure then has that node's `code` and `reason`.
  */
-export function summarize(attempts: readonly FailedAttempt[], key?: string): { failure: Failure; message: string } {
+export function summarize(
+  attempts: readonly FailedAttempt[],
+  { key, prefix }: Target = {},
+): { failure: Failure; message: string } {
   const last = attempts.at(-1)!;
   const { isTransient, blamesEndpoint } = last.failure.details;
   const telling = attempts.reduce((best, next) => rank(next) >= rank(best) ? next : best);
@@ -22,7 +31,8 @@ export function summarize(attempts: readonly FailedAttempt[], key?: string): { f
     message += `; another attempt got ${describe(telling)}`;
   }
   const notes = [];
-  if (key !== undefined && !message.includes(JSON.stringify(key))) notes.push(`for the key ${JSON.stringify(key)}`);
+  const name = (key || prefix) && JSON.stringify(key || prefix);
+  if (name && !message.includes(name)) notes.push(`for the ${key ? "key" : "prefix"} ${name}`);
   if (attempts.length > 1) notes.push(`after ${attempts.length} attempts`);
   if (notes.length > 0) message += ` (${notes.join(", ")})`;
   if (isFinal || attempts.length === 1) return { failure: last.failure, message };

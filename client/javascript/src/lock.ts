@@ -1,4 +1,5 @@
 import { type CallOptions, checkFields, checkKey, keyPath, signalOf, toBytes, toTtl, type Value } from "./arguments.ts";
+import { asInternal } from "./committer.ts";
 import type { Context } from "./context.ts";
 import { fencingToken } from "./entry.ts";
 import {
@@ -72,7 +73,7 @@ export class Lock {
     const ttl = session?.ttl ?? toTtl(options.ttl ?? 30);
     const sentAt = moment();
     const lifetime = session ? { session } : { ttl };
-    const put = (id?: string) => client.put(key, value, { ifVersion: null, id, signal, ...lifetime });
+    const put = (id?: string) => client.put(key, value, asInternal({ ifVersion: null, id, signal, ...lifetime }));
     let version: string;
     try {
       version = await (isWaiter ? putThroughOutage(put, sentAt, signal!) : put());
@@ -178,7 +179,7 @@ export class Lock {
     const heldMs = now() - this.#acquiredAt;
     // A waiter of this client may see the release before its response arrives.
     beginPause(this.#context, this.key, heldMs);
-    const deletion = this.#context.client.delete(this.key, { ifVersion: this.version, signal });
+    const deletion = this.#context.client.delete(this.key, asInternal({ ifVersion: this.version, signal }));
     const wasHeld = await deletion.then(() => true, onCode("conflict", false)).catch((error) => {
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, () => this.#delete(how));
       throw error;

@@ -16,6 +16,7 @@ import {
 import { encodeBase64 } from "./bytes.ts";
 import { type Entry, entryOfRow, type Row } from "./entry.ts";
 import { InvalidArgumentError, type Problem } from "./errors.ts";
+import type { Target } from "./failed_attempts.ts";
 import { type Bounds, type Page, pageOfRow, type PageRow, type VersionedRange } from "./range.ts";
 import { Failure, readJson } from "./response.ts";
 import type { HttpResponse } from "./transport.ts";
@@ -71,9 +72,6 @@ export interface Operations {
   readonly writes?: readonly Write[];
 }
 
-/** Marks operations that a `Transaction` has planned from its steps. They cause no warning. */
-export const IS_PLANNED: unique symbol = Symbol("is planned");
-
 /** A committed transaction. */
 export interface Committed {
   /** `undefined` if the transaction has needed no request. */
@@ -100,8 +98,8 @@ export interface EncodedOperations {
   readonly readCount: number;
   /** The key whose shard keeps the outcome. */
   readonly home: string;
-  /** Returns the key that an error concerns: that of the operation which the server blames, or else the only one. */
-  readonly keyOf: (problem: Problem | undefined) => string | undefined;
+  /** Returns the target of the operation that the server blames, or else the only key. */
+  readonly targetOf: (problem: Problem | undefined) => Target | undefined;
 }
 
 const encodeKey = (key: unknown) => JSON.stringify(checkKey(key));
@@ -158,16 +156,16 @@ export function encodeOperations(operations: Operations): EncodedOperations {
     if (write.key === undefined) checkDefined(write, TARGET);
   }
   const home = homeOf(checks, reads, writes);
-  const keyOf = (problem: Problem | undefined) => blamedKey({ checks, reads, writes }, problem);
-  return { members, hasWrites: writes.length > 0, readCount: reads.length, home, keyOf };
+  const targetOf = (problem: Problem | undefined) => blamedTarget({ checks, reads, writes }, problem);
+  return { members, hasWrites: writes.length > 0, readCount: reads.length, home, targetOf };
 }
 
-function blamedKey(lists: Record<string, readonly Fields[]>, problem: Problem | undefined): string | undefined {
+function blamedTarget(lists: Record<string, readonly Fields[]>, problem: Problem | undefined): Target | undefined {
   const [, list, index] = /^(checks|reads|writes)\[(\d+)\]/.exec(String(problem?.at)) ?? [];
-  if (list) return lists[list][Number(index)]?.key;
-  if (problem?.failed?.length) return problem.failed[0].key;
+  if (list) return lists[list][Number(index)];
+  if (problem?.failed?.length) return problem.failed[0];
   const keys = new Set(Object.values(lists).flat().map(({ key }) => key));
-  return keys.size === 1 ? [...keys][0] : undefined;
+  return keys.size === 1 ? { key: [...keys][0] } : undefined;
 }
 
 /** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */

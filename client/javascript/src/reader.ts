@@ -192,7 +192,9 @@ export abstract class Reader {
     read: (response: HttpResponse) => T,
   ): Promise<T | null> {
     const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
-    return this.#sender.send({ method, path, signal, read, keyOf: () => key }).catch(onCode("key_not_found", null));
+    return this.#sender.send({ method, path, signal, read, targetOf: () => ({ key }) }).catch(
+      onCode("key_not_found", null),
+    );
   }
 
   async #readRange<T>(
@@ -215,7 +217,7 @@ export abstract class Reader {
       }
       return body;
     };
-    const body = await this.#sender.send({ method: "GET", path, signal, read });
+    const body = await this.#sender.send({ method: "GET", path, signal, read, targetOf: () => toRange(range) });
     if (consistent && body.consistent === false) {
       throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");
     }

@@ -2,7 +2,7 @@
 
 import { Endpoints } from "./endpoints.ts";
 import { type Problem, TranDBError, UnavailableError } from "./errors.ts";
-import { type FailedAttempt, maySucceedLater, summarize } from "./failed_attempts.ts";
+import { type FailedAttempt, maySucceedLater, summarize, type Target } from "./failed_attempts.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
 import { Failure, readNothing } from "./response.ts";
@@ -26,8 +26,8 @@ export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs"
   readonly firstSent?: Moment;
   /** Receives the response of each attempt, whatever its status. */
   readonly onResponse?: (response: HttpResponse) => void;
-  /** Returns the key that the message of a failure names. */
-  readonly keyOf?: (problem: Problem | undefined) => string | undefined;
+  /** Returns the key or the prefix that the message of a failure names. */
+  readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
   /** Reads a successful response. */
   readonly read: (response: HttpResponse, endpoint: string) => T | Promise<T>;
 }
@@ -159,7 +159,7 @@ export class Sender {
       if (mustEnd()) break;
     }
     const wasSent = failed.some(({ failure }) => !failure.details.isUnsent);
-    return { ...summarize(failed, call.keyOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
+    return { ...summarize(failed, call.targetOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
   }
 
   #recordResponse(endpoint: string): void {

@@ -1,9 +1,9 @@
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 
 import { type CallOptions, checkId } from "./arguments.ts";
-import { earlierCallError, type WriteOptions } from "./committer.ts";
+import { asInternal, earlierCallError, type WriteOptions } from "./committer.ts";
 import { ConflictError, type FailedCheck, TranDBError, UnmetConditionError } from "./errors.ts";
-import { type Check, type Committed, IS_PLANNED } from "./operations.ts";
+import type { Check, Committed } from "./operations.ts";
 import type { Plan, TransactionState } from "./transaction_state.ts";
 import type { Writer } from "./writer.ts";
 
@@ -20,8 +20,7 @@ export async function commitState(client: Writer, state: TransactionState, optio
     return { id, versions: new Map(), results: new Map(), ...empty };
   }
   try {
-    const operations = { checks: reads.concat(conditions), writes, [IS_PLANNED]: true };
-    const committed = await client.commit(operations, options);
+    const committed = await client.commit({ checks: reads.concat(conditions), writes }, asInternal(options));
     state.completeResults(committed);
     return committed;
   } catch (error) {

@@ -104,7 +104,9 @@ test("a refusal names the key", async (t) => {
   for (const call of [() => client.transaction(buy), () => client.getMany(["app/a", "outbox/1"])]) {
     await assert.rejects(call, { code: "forbidden", message: /"outbox\/1"/ });
   }
-  for (const name of ["get", "stat", "add"]) await assert.rejects(client[name]("outbox/1"), /"outbox\/1"/);
+  for (const name of ["get", "stat", "add", "page", "deleteRange"]) {
+    await assert.rejects(client[name]("outbox/1"), /"outbox\/1"/);
+  }
 });
 
 test("a renewed token file is read again", async (t) => {

@@ -49,6 +49,7 @@ test("a write on the client inside its transaction's function causes a warning",
     const waiting = client.transaction(async (tx) => (await new Promise((next) => resume = next), tx.add("a")));
     await client.put("beside", "");
     await client.transaction(async (tx) => tx.put("copy", (await client.getMany(["a", "beside"]))[1].text));
+    await client.transaction(() => client.withLock("lock", () => {}));
     resume();
     await waiting;`;
   const afterRead = 'await client.transaction(async (tx) => (await tx.get("a"), await client.putJson("inside", 1)));';
