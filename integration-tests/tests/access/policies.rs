@@ -105,11 +105,6 @@ async fn each_route_needs_its_rights() {
             r#"{"writes":[{"op":"delete","prefix":"a/"}]}"#,
             updaters,
         ),
-        (
-            commit,
-            r#"{"claim":{"id":"00000000000000aa","prefix":"a/","purpose":"mirror","action":"end"}}"#,
-            updaters,
-        ),
         ("GET /claims", "", key_users),
         (&status, "", key_users),
         (&abort, "", key_users),
@@ -340,10 +335,12 @@ async fn session_serves_the_successor_of_its_token_and_admins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn token_sees_only_the_claims_that_it_may_read() {
+async fn claim_needs_both_rights_and_shows_only_to_readers() {
     let tokens = json!({
         "a": { "read": ["a/"], "write": ["a/"] },
         "b": { "read": ["b/"], "write": ["b/"] },
+        "reader": { "read": [""] },
+        "writer": { "write": [""] },
         "admin": { "admin": true },
     });
     let (_secrets, access) = with_tokens(&tokens, "");
@@ -351,7 +348,9 @@ async fn token_sees_only_the_claims_that_it_may_read() {
     let take =
         r#"{"claim":{"id":"00000000000000aa","prefix":"a/","purpose":"mirror","action":"take"}}"#;
     let commit = "POST /transactions content-type=application/json";
-    assert_eq!(service.send("a", commit, take).await.0, 200);
+    for (name, status) in [("b", 403), ("reader", 403), ("writer", 403), ("a", 200)] {
+        assert_eq!(service.send(name, commit, take).await.0, status, "{name}");
+    }
     for (name, is_shown) in [("a", true), ("b", false), ("admin", true)] {
         let (_, list) = service.send(name, "GET /claims", "").await;
         assert_eq!(
