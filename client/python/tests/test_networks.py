@@ -242,6 +242,34 @@ def test_the_timeout_ends_a_response_that_still_flows(connect, server, rival, re
         connect(server.url, timeout=60, attempt_timeout=50)("get", "k")
 
 
+def test_an_upload_under_tls_lasts_while_bytes_flow(tls_server, certs, monkeypatch, clock):
+    def slow_send(self, data):
+        if (seconds := len(data) / 32_768) > self.gettimeout():
+            raise TimeoutError
+        clock.suspend(seconds)
+        return send(self, data)
+
+    clock.is_stopped, send = True, ssl.SSLSocket.send
+    monkeypatch.setattr(ssl.SSLSocket, "send", slow_send)
+    with tls_server.client(**ONCE | {"timeout": 200}, attempt_timeout=50, ca_cert=certs / "ca.pem") as db:
+        assert db.put("large", bytes(4 << 20))
+
+
+@BUILT_IN
+def test_the_kernel_hides_no_slow_upload(connect, stack, monkeypatch):
+    def count(self, data):
+        sizes.append(send(self, data))
+        return sizes[-1]
+
+    sizes, send = [], socket.socket.send
+    deaf = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+    deaf.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
+    monkeypatch.setattr(socket.socket, "send", count)
+    with pytest.raises(trandb.Error):
+        connect(f"127.0.0.1:{deaf.getsockname()[1]}", timeout=0.2, write_ids=False)("put", "k", bytes(4 << 20))
+    assert sum(sizes) < 1 << 20
+
+
 def test_an_attempt_of_a_transport_lasts_while_bytes_flow(clock):
     async def body():
         for _ in range(3):

@@ -15,6 +15,8 @@ from .._signals import is_from_signal
 from .addresses import Address
 
 _NEXT_ADDRESS_DELAY = 0.25
+# The kernel would otherwise accept megabytes at once, and a slow upload would look like a silent server.
+_UNSENT_BYTES_MAX = 128 * 1024
 
 
 def dial(addresses: list[Address], deadline: float) -> tuple[socket.socket, Address]:
@@ -93,6 +95,10 @@ async def _connect(address: Address) -> socket.socket:
 def _new_socket(address: Address) -> socket.socket:
     new = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     new.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if hasattr(socket, "TCP_NOTSENT_LOWAT"):
+        # An emulated kernel may lack the option.
+        with suppress(OSError):
+            new.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES_MAX)
     new.setblocking(False)
     return new
 

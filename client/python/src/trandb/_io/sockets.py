@@ -85,7 +85,8 @@ class BlockingSocket:
                 if (timeout := deadline.at - now()) <= 0:
                     raise TimeoutError
                 self._socket.settimeout(timeout)
-                rest = rest[self._socket.send(rest) :]
+                # Under TLS, `send` returns only after all of its bytes.
+                rest = rest[self._socket.send(rest[:_BUFFER_BYTES]) :]
                 deadline.extend()
         except (ConnectionError, ssl.SSLEOFError) as error:
             if is_from_signal(error):
