@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{Method, Request, Response, header::CONTENT_TYPE};
 use tokio::time::Instant;
 use trandb_common::{
-    Outcome, TransactionBody, TransactionId, TransactionOps, Version,
+    Outcome, Reason, TransactionBody, TransactionId, TransactionOps, Version,
     mutation::parse_integer,
     predicate::{Predicates, RangeRead},
     wire::transaction::{self as wire, CBOR_CONTENT_TYPE},
@@ -230,7 +230,9 @@ impl Client {
         home: Key,
         result: &Result<A, Error>,
     ) {
-        if result.as_ref().err().is_none_or(Error::is_conflict) {
+        let is_outcome =
+            |error: &Error| error.is_conflict() || error.reason() == Some(Reason::Claimed);
+        if result.as_ref().err().is_none_or(is_outcome) {
             self.sender.pending_acks.add(id, home);
         }
     }

@@ -15,13 +15,16 @@ fn transaction(body: impl Into<String>) -> Request {
     Request::post("/transactions", body.into()).header("content-type", "application/json")
 }
 
-fn with_claim(claim: &str, action: &str, writes: &str) -> Request {
-    transaction(format!(
-        r#"{{"claim":{{{claim},"action":"{action}"}},"writes":[{writes}]}}"#
-    ))
-}
-
 fn claims() -> Vec<Request> {
+    // The ids that the server would generate differ between runs.
+    let mut count = 0;
+    let mut with_claim = |claim: &str, action: &str, writes: &str| {
+        count += 1;
+        let id = format!(r#""id":"00000000-0000-7000-8000-{count:012}""#);
+        transaction(format!(
+            r#"{{{id},"claim":{{{claim},"action":"{action}"}},"writes":[{writes}]}}"#
+        ))
+    };
     let id = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2";
     let with_id = || Request::put("/keys/m%2Fb", "").header("idempotency-key", id);
     vec![

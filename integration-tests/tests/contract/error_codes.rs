@@ -42,10 +42,11 @@ fn reason_for_absence(code: ErrorCode) -> Option<&'static str> {
         | ErrorCode::NotAnInteger
         | ErrorCode::IntegerOverflow
         | ErrorCode::CursorExpired
+        | ErrorCode::Forbidden
         | ErrorCode::IdReused => None,
         ErrorCode::ShardUnavailable | ErrorCode::OutcomeUnknown => Some("all shards are local"),
         ErrorCode::MemberNotFound => Some("the server runs alone"),
-        ErrorCode::Unauthorized | ErrorCode::Forbidden => Some("the server has no tokens"),
+        ErrorCode::Unauthorized => Some("the server has no tokens"),
         ErrorCode::DiskFull => Some("nothing is written to a disk"),
         ErrorCode::HostNotAllowed | ErrorCode::UnsupportedTransferCoding => {
             Some("no script sends such a header")

@@ -49,7 +49,7 @@ const WRITES: [&str; 8] = [
 ];
 
 /// The statuses with which they can report an outcome.
-const OUTCOME_STATUSES: [&str; 7] = ["200", "204", "404", "409", "412", "413", "422"];
+const OUTCOME_STATUSES: [&str; 8] = ["200", "204", "403", "404", "409", "412", "413", "422"];
 
 /// The operations that can be stale reads.
 const STALE_READS: [&str; 4] = ["get", "get_many", "list", "count"];

@@ -124,7 +124,8 @@ class Sender:
             if home and not attempts.may_arrive_again:
                 self.state.acknowledgements.add(id, home, attempts.receipt)
             return result
-        if home and not attempts.may_arrive_again and last.problem.get("status") not in (None, 400, 401, 403):
+        has_outcome = attempts.receipt or last.problem.get("status") not in (None, 400, 401, 403)
+        if home and not attempts.may_arrive_again and has_outcome:
             self.state.acknowledgements.add(id, home, attempts.receipt)
         # A conflict is the outcome of the id, so it holds for all copies.
         if not attempts.open or last.is_conflict:
