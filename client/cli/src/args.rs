@@ -262,6 +262,9 @@ pub(crate) enum Cluster {
     /// dead members had is lost. Groups that have a leader, or can elect one, do not change. A shard without
     /// any replica starts empty only with --allow-empty.
     ///
+    /// A recovery raises an older protocol version to 13, even under --hold-version. The cluster then cannot
+    /// go back to a release that lacks this version.
+    ///
     /// Use --endpoint to send this command to a node that is running.
     Recover(cluster::Recover),
 }

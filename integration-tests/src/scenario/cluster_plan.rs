@@ -132,6 +132,9 @@ impl ClusterPlan {
         let hosts = *rng.choice(&[3, 3, 3, 4, 4, 5]).unwrap_or(&3);
         let deployment = Deployment::draw(&mut rng, hosts);
         let has_upgrade = deployment.has(|it| matches!(it, Operation::Upgrade(..)));
+        // A recovery raises a held version too.
+        let has_recovery = deployment.has(|it| matches!(it, Operation::Recover(..)));
+        let is_held = has_upgrade || has_recovery && seed.rng("held version").bool();
         let mut plan = Self {
             initial_hosts: if deployment.begins_alone {
                 1
@@ -140,7 +143,7 @@ impl ClusterPlan {
             },
             log_compact_at_bytes: *rng.choice(&[5_000, 20_000, 10_000_000]).unwrap_or(&5_000),
             faults_end_ms: rng.u64(5_000..20_000),
-            held_protocol: has_upgrade.then_some(OBSTACLES),
+            held_protocol: is_held.then_some(OBSTACLES),
             deployment: Some(deployment),
             ..Self::fault_free(hosts)
         };

@@ -6,7 +6,7 @@ use std::{
     num::{NonZeroU8, NonZeroU16},
 };
 
-use trandb_cluster::{cluster_map::ClusterMap, ids::Epoch, protocol::CLUSTER_EPOCHS};
+use trandb_cluster::{cluster_map::ClusterMap, ids::Epoch};
 
 use crate::AdminAction;
 
@@ -34,8 +34,7 @@ impl RequestedSettings {
         if self.newest.is_some_and(|(newest, _)| revision < newest) {
             return Ok(());
         }
-        let is_settling = map.is_settling() || map.protocol() < CLUSTER_EPOCHS;
-        let was_settling = std::mem::replace(&mut self.is_settling, is_settling);
+        let was_settling = std::mem::replace(&mut self.is_settling, map.is_settling());
         let older = self.newest.replace((revision, now));
         let Some((_, before)) = older.filter(|((epoch, _), _)| *epoch == revision.0) else {
             return Ok(());

@@ -6,6 +6,7 @@ use tokio::sync::oneshot;
 use trandb_cluster::{
     ids::Epoch,
     node::{AdminError, Node, RecoveredGroup},
+    protocol::CLUSTER_EPOCHS,
 };
 use trandb_common::Key;
 use trandb_engine::{ReadReply, ShardId, route};
@@ -66,6 +67,10 @@ impl Simulation<'_> {
             self.forgive_what_the_survivors_lack();
             let recovered = self.repeat_recovery(host)?;
             self.pause(STORED_MS)?;
+            let version = self.newest_map().map(|map| map.protocol());
+            if !recovered.is_empty() && version < Some(CLUSTER_EPOCHS) {
+                return Err(format!("a recovery has left the protocol at {version:?}"));
+            }
             if survivors.len() == 1 && recovered.iter().any(|group| group.shard.is_none()) {
                 let mut cluster = self.cluster.lock();
                 cluster

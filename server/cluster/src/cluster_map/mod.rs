@@ -38,7 +38,7 @@
 //! - Every desired voter is a member. A shard has as many voters as [`ClusterMap::replicas`] says, or all
 //!   members if there are fewer.
 //! - From [version 7](HEALTH_REPORTS) on, each voter of a group is a member, a predecessor of one, or
-//!   departing.
+//!   departing. A recovery may have lost a member's registration, or raised the version after its removal.
 //! - The version grows with each change.
 //! - The size is bounded by [`MEMBERS_MAX`], [`PREDECESSORS_MAX`] for each member, and
 //!   [`REMOVED_MEMBERS_MAX`] each for removed names and departing nodes.
@@ -57,7 +57,7 @@ use trandb_database::protocol::{HEALTH_REPORTS, ProtocolVersion};
 use trandb_engine::ShardId;
 
 use crate::{
-    group::{StateLifecycle, StateMachine},
+    group::{Restart, StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
     timeline::Timelines,
@@ -586,8 +586,9 @@ impl StateLifecycle<ClusterMap> for BootstrapPlan {
         ClusterMap::new(self)
     }
 
-    fn begin_epoch(&self, map: &mut ClusterMap, epoch: Epoch, survivor: NodeId) {
-        map.begin_epoch(epoch, survivor);
+    fn begin_epoch(&self, map: &mut ClusterMap, restart: Restart, survivor: NodeId) {
+        map.protocol = map.protocol.max(restart.protocol.unwrap_or_default());
+        map.begin_epoch(restart.epoch, survivor);
     }
 }
 

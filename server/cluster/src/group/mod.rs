@@ -61,7 +61,7 @@ pub use raft::{
 };
 pub use replace_member::replace_member;
 pub use replica_id::{ReplicaId, ReplicaIdScheme};
-pub use state_machine::{StateLifecycle, StateMachine};
+pub use state_machine::{Restart, StateLifecycle, StateMachine};
 pub use status::{LogPosition, Membership, Role, Status};
 
 /// A replica of a replicated state machine.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Serialize, de::DeserializeOwned};
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::{
     Command, InvalidSnapshot, Reply, ResolveScope, Shard, SnapshotCursor, SnapshotRestorer,
     TransactionOps, ViewStep,
@@ -15,8 +16,26 @@ pub trait StateLifecycle<S>: Sync {
     /// The state of an empty replica in `epoch`.
     fn empty(&self, epoch: Epoch) -> S;
 
-    /// Changes the state at `survivor`, which restarts its group in `epoch`.
-    fn begin_epoch(&self, state: &mut S, epoch: Epoch, survivor: NodeId);
+    /// Changes the state at `survivor`, which restarts its group.
+    fn begin_epoch(&self, state: &mut S, restart: Restart, survivor: NodeId);
+}
+
+/// The restart of a group from one replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Restart {
+    /// The group's new epoch.
+    pub epoch: Epoch,
+    /// The version to which the members group raises the protocol first. `None` for a shard, and in a recovery that a
+    /// release before version 13 has ordered.
+    pub protocol: Option<ProtocolVersion>,
+}
+
+impl Restart {
+    /// A restart that leaves the version of the protocol as it is.
+    pub fn in_epoch(epoch: Epoch) -> Self {
+        let protocol = None;
+        Self { epoch, protocol }
+    }
 }
 
 /// A deterministic state machine: its state and the command alone determine the next state.

@@ -499,6 +499,8 @@ impl Node {
     ///
     /// A shard without any replica starts empty only if it is in `may_start_empty`.
     ///
+    /// The cluster rises to protocol version 13 before any group is recovered. Nodes that answer must speak that version.
+    ///
     /// Nodes that join meanwhile must answer too. They could only be ignored if no shard had made
     /// them voters and acknowledged writes with them before it lost its majority.
     ///

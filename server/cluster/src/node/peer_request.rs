@@ -10,6 +10,7 @@
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::Instant;
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::ShardId;
 use trandb_trace::Span;
 
@@ -48,7 +49,7 @@ pub(crate) enum PeerRequest {
     /// Fetches the `Fingerprints` of all shard replicas.
     Fingerprints,
     /// Restarts the members group in this epoch with the receiver as its only voter. The response is
-    /// whether that happened.
+    /// whether that happened. Only releases before version 13 send it, and their nodes must go on running afterwards.
     BeginMembersEpoch(Epoch),
     /// Announces that the sender has restarted with its data, maybe at [another address](super::membership::relocation). The
     /// response is whether the cluster map says so.
@@ -64,7 +65,11 @@ pub(crate) enum PeerRequest {
     /// Fetches the receiver's `UsageReport`.
     Usage,
     /// Like [`ReplicaSummaries`](Self::ReplicaSummaries). Beside each summary stands whether it is that of a partial copy.
+    ///
+    /// It is sent at every version: a release before version 13 refuses it as malformed, and so tells its age.
     ReplicaSummariesWithCopies,
+    /// Like [`BeginMembersEpoch`](Self::BeginMembersEpoch). The receiver first raises the protocol to this version.
+    BeginMembersEpochAtVersion(Epoch, ProtocolVersion),
 }
 
 /// A request for a shard that the receiver leads.

@@ -34,7 +34,7 @@ use super::{
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
-    group::{Group as _, target_created},
+    group::{Group as _, Restart, target_created},
     ids::{Epoch, GroupId, NodeId},
     transport::{Handler, Refusal, Request},
 };
@@ -124,7 +124,7 @@ async fn handle_peer_request(
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
         PeerRequest::ReplicaSummariesWithCopies => {
             let summaries = replica_summaries(groups).into_iter();
-            let pairs: Vec<_> = summaries.map(|it| (it.is_partial_copy, it)).collect();
+            let pairs: Vec<_> = summaries.map(|it| (it.is_partial(), it)).collect();
             encode(&pairs)
         }
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
@@ -137,7 +137,11 @@ async fn handle_peer_request(
         ),
         PeerRequest::Usage => encode(&member.usage.own()),
         PeerRequest::BeginMembersEpoch(epoch) => {
-            encode(&Box::pin(begin_members_epoch(groups, epoch)).await)
+            encode(&Box::pin(begin_members_epoch(groups, Restart::in_epoch(epoch))).await)
+        }
+        PeerRequest::BeginMembersEpochAtVersion(epoch, version) => {
+            let protocol = Some(version);
+            encode(&Box::pin(begin_members_epoch(groups, Restart { epoch, protocol })).await)
         }
         PeerRequest::Leave => {
             let leave = MapCommand::Leave { node: from };

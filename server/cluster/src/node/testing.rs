@@ -10,6 +10,7 @@ use super::{
     AdminError, Node, Router,
     membership::admin_command::AdminCommand,
     peer_request::{ForwardedRequest, PeerRequest},
+    recovery::begin_members_epoch,
     replicas::replica::Replica,
     requests::shard_request::{RouteError, RouteResult, ShardRequest},
 };
@@ -17,7 +18,7 @@ use crate::{
     bootstrap::BootstrapRequest,
     cluster_map::ClusterMap,
     codec::decode,
-    group::{ChangeError, Group as _, RaftGroup, ReplicaId},
+    group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart},
     ids::{Epoch, GroupId, NodeId},
     transport::Transport as _,
 };
@@ -69,6 +70,27 @@ impl Node {
             Ok(_) => true,
             Err(RouteError::NotLeader(None)) => false,
             Err(error) => panic!("{error:?}"),
+        }
+    }
+
+    /// Recovers all groups from this node's replicas, with the orders of a release before version 13. The members group
+    /// must have no active leader.
+    pub async fn recover_like_earlier_release(&self) {
+        let member = self.member.get().expect("a member");
+        let (groups, map) = (&member.groups, self.map().expect("a member"));
+        let restart = Restart::in_epoch(map.members_placement().epoch.next());
+        assert!(begin_members_epoch(groups, restart).await);
+        for shard in map.layout().shards() {
+            let (epoch, survivor) = (map.shard_epoch(shard).next(), groups.node);
+            let command = AdminCommand::RecoverShard {
+                shard,
+                epoch,
+                survivor,
+            };
+            let recovered = member
+                .admin
+                .run_at_leader(&command, Instant::now() + 5 * TIMEOUT);
+            assert_eq!(recovered.await, Ok(()));
         }
     }
 
@@ -141,6 +163,11 @@ pub fn is_shard_request(group: GroupId, body: &[u8]) -> bool {
         )
 }
 
+/// Whether a request between nodes asks for summaries with copies, which nodes do at every protocol version.
+pub fn asks_for_copies(group: GroupId, body: &[u8]) -> bool {
+    group == GroupId::NODE && matches!(decode(body), Some(PeerRequest::ReplicaSummariesWithCopies))
+}
+
 /// The first protocol version that can decode a request between nodes.
 pub fn first_version(group: GroupId, body: &[u8]) -> u16 {
     if group == GroupId::BOOTSTRAP {
@@ -172,7 +199,9 @@ pub fn first_version(group: GroupId, body: &[u8]) -> u16 {
         PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
         PeerRequest::ReserveMemory(..) => 7,
         PeerRequest::Usage => 12,
-        PeerRequest::ReplicaSummariesWithCopies => 13,
+        PeerRequest::ReplicaSummariesWithCopies
+        | PeerRequest::BeginMembersEpochAtVersion(..)
+        | PeerRequest::Admin(AdminCommand::RaiseProtocol(..)) => 13,
         _ => 1,
     }
 }

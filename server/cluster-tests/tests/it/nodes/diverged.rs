@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, value, within};
@@ -52,33 +53,41 @@ async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn both_sides_of_a_broken_network_keep_their_writes() {
-    let mut cluster = Cluster::new(3).run().await;
-    cluster.write(FIRST, "k", "common").await;
-    sleep(Duration::from_secs(1)).await;
-    cluster.crash(&[BYSTANDER]);
-    cluster.network.isolate(&[SECOND]);
-    go_on_alone(&cluster, FIRST, "first").await;
-    go_on_alone(&cluster, SECOND, "second").await;
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+        let mut cluster = cluster.run().await;
+        cluster.write(FIRST, "k", "common").await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.crash(&[BYSTANDER]);
+        cluster.network.isolate(&[SECOND]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        go_on_alone(&cluster, SECOND, "second").await;
 
-    cluster.network.heal();
-    assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
+        cluster.network.heal();
+        assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
+    }
 }
 
-/// The dead nodes start first, and elect a leader of the members group. All replicas of the shard abstain.
+/// The dead nodes start first, and elect a leader of the members group. All replicas of the shard abstain. The survivor
+/// cannot call that leader, and is so far away that its summaries arrive long before its map.
 #[tokio::test(start_paused = true)]
 async fn dead_nodes_begin_no_recovery_of_their_own() {
-    for delay_ms in [0, 250, 500, 750] {
-        let mut cluster = Cluster::new(3).on_disks(Fsync::EverySecond).run().await;
-        cluster.write(FIRST, "k", "common").await;
-        sleep(Duration::from_secs(2)).await;
-        cluster.crash(&[FIRST, BYSTANDER]);
-        go_on_alone(&cluster, SECOND, "kept").await;
-        sleep(Duration::from_secs(2)).await;
-        cluster.crash(&[SECOND]);
-        cluster.start(FIRST);
-        cluster.start(BYSTANDER);
-        sleep(Duration::from_millis(5_000 + delay_ms)).await;
-        let cluster = cluster.run().await;
-        assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
-    }
+    let mut cluster = Cluster::new(3).on_disks(Fsync::EverySecond).run().await;
+    cluster.write(FIRST, "k", "common").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(&[FIRST, BYSTANDER]);
+    go_on_alone(&cluster, SECOND, "kept").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(&[SECOND]);
+    cluster.start(FIRST);
+    cluster.start(BYSTANDER);
+    sleep(Duration::from_secs(5)).await;
+
+    cluster.network.move_away(SECOND);
+    cluster.network.block_calls_from(SECOND);
+    cluster.start(SECOND);
+    sleep(Duration::from_secs(8)).await;
+    cluster.network.heal();
+    sleep(Duration::from_secs(8)).await;
+    assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
 }

@@ -9,7 +9,7 @@ use trandb_cluster::{
     node::{AdminError, ExitReason},
 };
 use trandb_common::Partitioning;
-use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS, ProtocolVersion};
+use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
 use trandb_engine::{Condition, ListQuery, ShardId};
 use trandb_storage::Fsync;
 
@@ -22,6 +22,23 @@ const KEYS: usize = 20;
 const SURVIVOR: usize = 2;
 const DEAD: [usize; 2] = [0, 1];
 const ALL: [usize; 3] = [0, 1, 2];
+
+/// The version of the cluster before a recovery, and the release that recovers it.
+#[derive(Clone, Copy, PartialEq)]
+enum Recovery {
+    /// Version 13.
+    Current,
+    /// Version 12, which all nodes hold.
+    OfHeldVersion,
+    /// Version 12, and release 11a1cf2f. The nodes return with the current release.
+    ByEarlierRelease,
+}
+
+const RECOVERIES: [Recovery; 3] = [
+    Recovery::Current,
+    Recovery::OfHeldVersion,
+    Recovery::ByEarlierRelease,
+];
 
 fn names() -> impl Iterator<Item = String> {
     (0..KEYS).map(|number| format!("t/{number}/k"))
@@ -48,7 +65,12 @@ async fn assert_filled(cluster: &Cluster, nodes: &[usize], text: &str) {
 }
 
 /// Splits the shard into four, by patterns, while the survivor is down.
-async fn missed_resharding(version: ProtocolVersion) -> Cluster {
+async fn missed_resharding(recovery: Recovery) -> Cluster {
+    let version = if recovery == Recovery::Current {
+        CLUSTER_EPOCHS
+    } else {
+        PARTITIONS
+    };
     let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
     let mut cluster = cluster.on_disks(Fsync::Always).run().await;
     fill(&cluster, 0, "old").await;
@@ -63,16 +85,21 @@ async fn missed_resharding(version: ProtocolVersion) -> Cluster {
 }
 
 /// Recovers the survivor, which has one shard, and writes all keys.
-async fn recover_survivor(cluster: &mut Cluster) {
+async fn recover_survivor(cluster: &mut Cluster, recovery: Recovery) {
     cluster.join(SURVIVOR).await;
-    cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+    if recovery == Recovery::ByEarlierRelease {
+        sleep(Duration::from_secs(2)).await;
+        cluster.node(SURVIVOR).recover_like_earlier_release().await;
+    } else {
+        cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+    }
     fill(cluster, SURVIVOR, "new").await;
 }
 
-async fn recovered_without_the_splits(version: ProtocolVersion) -> Cluster {
-    let mut cluster = missed_resharding(version).await;
+async fn recovered_without_the_splits(recovery: Recovery) -> Cluster {
+    let mut cluster = missed_resharding(recovery).await;
     cluster.crash(&DEAD);
-    recover_survivor(&mut cluster).await;
+    recover_survivor(&mut cluster, recovery).await;
     cluster
 }
 
@@ -97,8 +124,8 @@ async fn assert_splits_stay_undone(cluster: &Cluster) {
 
 #[tokio::test(start_paused = true)]
 async fn dead_nodes_bring_back_no_split() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
-        let mut cluster = recovered_without_the_splits(version).await;
+    for recovery in RECOVERIES {
+        let mut cluster = recovered_without_the_splits(recovery).await;
         cluster.start_all();
         assert_splits_stay_undone(&cluster).await;
 
@@ -116,17 +143,55 @@ async fn dead_nodes_bring_back_no_split() {
 
 #[tokio::test(start_paused = true)]
 async fn running_nodes_forget_their_splits_when_the_network_is_back() {
-    let mut cluster = missed_resharding(CLUSTER_EPOCHS).await;
-    cluster.network.isolate(&[SURVIVOR]);
-    recover_survivor(&mut cluster).await;
-    cluster.network.heal();
-    assert_splits_stay_undone(&cluster).await;
+    for recovery in [Recovery::Current, Recovery::OfHeldVersion] {
+        let mut cluster = missed_resharding(recovery).await;
+        cluster.network.isolate(&[SURVIVOR]);
+        recover_survivor(&mut cluster, recovery).await;
+        cluster.network.heal();
+        assert_splits_stay_undone(&cluster).await;
+    }
+}
+
+/// The dead nodes cannot ask the leader of the later child, and their replicas of the lost child have a majority.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_start_behind_a_broken_link_bring_back_no_child() {
+    for recovery in [Recovery::Current, Recovery::OfHeldVersion] {
+        let mut cluster = recovered_without_the_splits(recovery).await;
+        assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
+        cluster.await_shards(&[SURVIVOR], 2).await;
+        fill(&cluster, SURVIVOR, "newer").await;
+        cluster.network.isolate(&[SURVIVOR]);
+        cluster.start_all();
+        sleep(Duration::from_secs(5)).await;
+        cluster.network.heal();
+        sleep(Duration::from_secs(5)).await;
+        cluster.settle().await;
+        assert_filled(&cluster, &ALL, "newer").await;
+    }
+}
+
+/// A replay must repeat each recovery as it was, since the other replicas have its result.
+#[tokio::test(start_paused = true)]
+async fn survivor_restarts_with_the_map_of_its_recovery() {
+    for (recovery, version) in [
+        (Recovery::OfHeldVersion, CLUSTER_EPOCHS),
+        (Recovery::ByEarlierRelease, PARTITIONS),
+    ] {
+        let mut cluster = recovered_without_the_splits(recovery).await;
+        let history = |cluster: &Cluster| cluster.node(SURVIVOR).map().map(|map| map.history());
+        let before = history(&cluster);
+        cluster.crash(&[SURVIVOR]);
+        cluster.join(SURVIVOR).await;
+        assert_filled(&cluster, &[SURVIVOR], "new").await;
+        assert_eq!(cluster.status(SURVIVOR).protocol, version);
+        assert_eq!(history(&cluster), before);
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn lost_child_never_joins_a_later_child() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
-        let cluster = recovered_without_the_splits(version).await;
+    for recovery in RECOVERIES {
+        let cluster = recovered_without_the_splits(recovery).await;
         assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
         cluster.await_shards(&[SURVIVOR], 2).await;
         fill(&cluster, SURVIVOR, "newer").await;
@@ -139,8 +204,8 @@ async fn lost_child_never_joins_a_later_child() {
 /// Machine 1 is down, and becomes a founder of the later child. Its replica of the lost child has the same id.
 #[tokio::test(start_paused = true)]
 async fn lost_child_never_stands_in_for_an_absent_founder() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
-        let mut cluster = recovered_without_the_splits(version).await;
+    for recovery in RECOVERIES {
+        let mut cluster = recovered_without_the_splits(recovery).await;
         cluster.start(0);
         within(15, "the node is ready", || cluster.is_ready(0)).await;
         assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
@@ -156,8 +221,8 @@ async fn lost_child_never_stands_in_for_an_absent_founder() {
 
 #[tokio::test(start_paused = true)]
 async fn removed_nodes_with_lost_children_end() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
-        let mut cluster = recovered_without_the_splits(version).await;
+    for recovery in RECOVERIES {
+        let mut cluster = recovered_without_the_splits(recovery).await;
         for at in DEAD {
             cluster.remove(SURVIVOR, at).await;
         }
@@ -173,7 +238,7 @@ async fn removed_nodes_with_lost_children_end() {
 /// A later recovery may inherit a child, but none from before the map has settled without it.
 #[tokio::test(start_paused = true)]
 async fn lost_child_never_survives_a_later_recovery() {
-    let cluster = recovered_without_the_splits(CLUSTER_EPOCHS).await;
+    let cluster = recovered_without_the_splits(Recovery::Current).await;
     let mut map = cluster.node(SURVIVOR).map().expect("a member");
     let founding = map.shard_origin(ShardId(1));
     assert!(founding > Epoch::FIRST);

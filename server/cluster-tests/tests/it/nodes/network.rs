@@ -18,8 +18,9 @@ use tokio::{
 
 use trandb_cluster::{
     ids::GroupId,
+    node::testing::first_version,
     peer::{
-        frame::{Decoder, Message},
+        frame::{Decoder, Encoder, Message},
         network::{Accept, Network},
     },
 };
@@ -46,6 +47,8 @@ struct Partition {
     bridge: Option<usize>,
     /// A machine that can call the others, but that nobody can call.
     firewalled: Option<usize>,
+    /// A machine that answers, but can call nobody.
+    muted: Option<usize>,
 }
 
 #[derive(Default)]
@@ -57,6 +60,8 @@ struct State {
     requests: Option<Vec<(GroupId, Bytes)>>,
     /// A machine that is far from all others.
     far: Option<usize>,
+    /// A machine that cannot decode the requests of version 13.
+    earlier_release: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -102,7 +107,7 @@ impl Switch {
         self.partition.send_replace(Partition {
             isolated,
             bridge,
-            firewalled: None,
+            ..Partition::default()
         });
     }
 
@@ -112,14 +117,25 @@ impl Switch {
             .send_modify(|partition| partition.firewalled = Some(machine));
     }
 
+    /// Holds back the connections that `machine` opens.
+    pub(super) fn block_calls_from(&self, machine: usize) {
+        self.partition
+            .send_modify(|partition| partition.muted = Some(machine));
+    }
+
     /// Ends the partition.
     pub(super) fn heal(&self) {
         self.isolate(&[]);
     }
 
-    /// Puts `machine` far from all others. Must precede the first connection.
+    /// Puts `machine` far from all others. Must precede its first connection.
     pub(super) fn move_away(&self, machine: usize) {
         self.state().far = Some(machine);
+    }
+
+    /// Makes the requests of version 13 undecodable for the later connections to `machine`, as for an earlier release.
+    pub(super) fn set_earlier_release(&self, machine: Option<usize>) {
+        self.state().earlier_release = machine;
     }
 
     pub(super) fn has_dialed(&self, machine: usize, addr: &str) -> bool {
@@ -142,10 +158,12 @@ impl Switch {
                  isolated,
                  bridge,
                  firewalled,
+                 muted,
              }| {
                 let is_bridged = [Some(a), Some(b)].contains(bridge);
                 (is_bridged || isolated.contains(&a) == isolated.contains(&b))
                     && *firewalled != Some(b)
+                    && *muted != Some(a)
             },
         );
         drop(link.await);
@@ -226,6 +244,39 @@ async fn delay(
     tokio::try_join!(receive, send).map(drop)
 }
 
+/// Passes `stream` on, with an unknown variant in place of each request of version 13 that arrives through it.
+fn without_version_13(stream: DuplexStream) -> DuplexStream {
+    let (outer, inner) = duplex(PACKET_BYTES);
+    let [(mut caller, mut to_caller), (mut callee, mut to_callee)] = [stream, inner].map(split);
+    tokio::spawn(async move {
+        let there = async {
+            let (mut decoder, mut unread) = (Decoder::default(), BytesMut::new());
+            while caller.read_buf(&mut unread).await? > 0 {
+                while let Some(mut message) = decoder.decode(&mut unread).expect("a frame") {
+                    if let Message::Request { group, body, .. } = &mut message
+                        && *group == GroupId::NODE
+                        && first_version(*group, body) >= 13
+                    {
+                        *body = Bytes::from_static(&[127]);
+                    }
+                    let (mut encoder, mut frames) = (Encoder::new(message), BytesMut::new());
+                    while encoder.remaining() > 0 {
+                        encoder.put_frame(&mut frames);
+                    }
+                    to_callee.write_all(&frames).await?;
+                }
+            }
+            to_callee.shutdown().await
+        };
+        let back = async {
+            tokio::io::copy(&mut callee, &mut to_caller).await?;
+            to_caller.shutdown().await
+        };
+        tokio::try_join!(there, back)
+    });
+    outer
+}
+
 impl Process {
     async fn ended(&self) {
         drop(self.has_ended.subscribe().wait_for(|ended| *ended).await);
@@ -263,6 +314,8 @@ impl Network for Port {
         } else {
             delayed(a)
         };
+        let is_earlier = switch.state().earlier_release == Some(callee.machine);
+        let a = if is_earlier { without_version_13(a) } else { a };
         tokio::spawn(switch.relay([caller, callee], [a, b]));
         Ok(near)
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
 use super::cluster::{Cluster, SHARD, put, throughout, value, within};
@@ -76,6 +77,76 @@ async fn shard_waits_for_a_silent_node_that_is_not_named() {
     let recovered = cluster.recover(survivor, dead).await.expect("recovered");
     let groups: Vec<_> = recovered.iter().map(|group| group.shard).collect();
     assert_eq!(groups, [Some(SHARD)]);
+}
+
+fn at_held_version(cluster: Cluster) -> Cluster {
+    cluster.with(|config| config.cluster.protocol = PARTITIONS)
+}
+
+/// Crashes two replicas of the shard. Returns the machines that run, and those that are dead.
+fn lose_majority(cluster: &mut Cluster) -> (Vec<usize>, Vec<usize>) {
+    let all = 0..cluster.machines.len();
+    let holders = all.clone().filter(|at| cluster.member(0, *at).holds == 1);
+    let dead: Vec<_> = holders.take(2).collect();
+    cluster.crash(&dead);
+    (all.filter(|at| !dead.contains(at)).collect(), dead)
+}
+
+/// Of five nodes the members group keeps its majority, and of four it loses it. Each running node gets the command once.
+#[tokio::test(start_paused = true)]
+async fn recovery_raises_a_held_version() {
+    for (nodes, replicas, asked) in [(4, 4, 0), (4, 4, 1), (5, 3, 0), (5, 3, 1), (5, 3, 2)] {
+        let cluster = at_held_version(Cluster::new(nodes).with_shards(1, replicas));
+        let mut cluster = cluster.run().await;
+        cluster.write(0, "k", "kept").await;
+        assert_eq!(cluster.recover(0, &[]).await, Ok(Vec::new()));
+        assert_eq!(
+            cluster.status(0).protocol,
+            PARTITIONS,
+            "nothing was recovered"
+        );
+
+        let (running, dead) = lose_majority(&mut cluster);
+        sleep(Duration::from_secs(3)).await;
+        let recovered = cluster.recover(running[asked], &dead).await;
+        assert_eq!(
+            recovered.map(|groups| groups.len()),
+            Ok(if nodes == 4 { 2 } else { 1 })
+        );
+        for at in running {
+            assert_eq!(cluster.read(at, "k").await.value, value("kept"));
+            assert_eq!(cluster.status(at).protocol, CLUSTER_EPOCHS);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_of_an_earlier_release_must_be_upgraded_first() {
+    for (nodes, replicas) in [(4, 4), (5, 3)] {
+        let cluster = at_held_version(Cluster::new(nodes).with_shards(1, replicas));
+        let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+        cluster.write(0, "k", "kept").await;
+        let (running, dead) = lose_majority(&mut cluster);
+        let (asked, earlier) = (running[0], running[1]);
+        cluster.network.set_earlier_release(Some(earlier));
+        cluster.crash(&[earlier]);
+        cluster.join(earlier).await;
+        sleep(Duration::from_secs(3)).await;
+        let refusal = AdminError::NeedsUpgrade(CLUSTER_EPOCHS);
+        assert_eq!(cluster.recover(asked, &dead).await, Err(refusal));
+        let map = cluster.node(asked).map().expect("a member");
+        assert_eq!(
+            (map.protocol(), map.cluster_epoch()),
+            (PARTITIONS, Epoch::FIRST)
+        );
+
+        cluster.network.set_earlier_release(None);
+        cluster.crash(&[earlier]);
+        cluster.join(earlier).await;
+        sleep(Duration::from_secs(3)).await;
+        cluster.recover(asked, &dead).await.expect("recovered");
+        assert_eq!(cluster.read(earlier, "k").await.value, value("kept"));
+    }
 }
 
 #[tokio::test(start_paused = true)]

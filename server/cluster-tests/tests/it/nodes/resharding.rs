@@ -568,3 +568,39 @@ async fn partial_copy_needs_the_consent_to_a_loss() {
     let refusal = AdminError::WouldStartEmpty(vec![ShardId(1)]);
     assert_eq!(cluster.recover(2, &[0, 1]).await, Err(refusal));
 }
+
+/// The members group keeps its majority, and empty nodes replace the two replicas that have the whole copy.
+#[tokio::test(start_paused = true)]
+async fn automatic_recovery_takes_no_partial_copy_at_a_held_version() {
+    let cluster = Cluster::new(5).with(|config| {
+        (config.cluster.protocol, config.recovery) =
+            (SPLITS, trandb_cluster::node::RecoveryMode::Auto);
+    });
+    let mut cluster = cluster.run().await;
+    for number in 0..48 {
+        cluster.write(0, &number.to_string(), &large_text()).await;
+    }
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    let child = ShardId(1);
+    let follows = |at: &usize| {
+        let router = cluster.router(*at);
+        cluster.stage(*at, 1).is_some()
+            && !router.is_leader_of(child)
+            && !router.is_leader_of(ShardId(0))
+    };
+    within(10, "the copy begins", || (0..5).any(|at| follows(&at))).await;
+    let survivor = (0..5).find(follows).expect("a follower");
+    cluster.network.isolate(&[survivor]);
+    let others: Vec<_> = (0..5).filter(|at| *at != survivor).collect();
+    cluster.await_shards(&others, 2).await;
+    let holds_child = |at: &usize| cluster.node(*at).probe(child).is_some();
+    let lost: Vec<_> = others.into_iter().filter(holds_child).collect();
+    cluster.crash(&lost);
+    cluster.network.heal();
+    cluster.start_all();
+    throughout(15, "the child is not recovered", || {
+        let map = cluster.node(survivor).map().expect("a member");
+        map.shard_epoch(child) == trandb_cluster::ids::Epoch::FIRST
+    })
+    .await;
+}

@@ -16,7 +16,10 @@ use trandb_storage::Fsync;
 use trandb_trace::Recorder;
 
 use super::cluster::{Cluster, SHARD, after, key, put, throughout, value, within};
-use trandb_cluster::node::{ExitReason, testing::first_version};
+use trandb_cluster::node::{
+    ExitReason,
+    testing::{asks_for_copies, first_version},
+};
 
 const PREVIOUS: ProtocolVersion = ProtocolVersion(SUPPORTED.newest.0 - 1);
 
@@ -450,6 +453,8 @@ async fn nodes_send_nothing_of_a_later_version() {
 
         let requests = cluster.network.requests().into_iter();
         let sent: BTreeSet<_> = requests
+            // An earlier release refuses it without harm, and then gets the older request.
+            .filter(|(group, body)| !asks_for_copies(*group, body))
             .map(|(group, body)| first_version(group, &body))
             .collect();
         // Version 6 has added no message, and version 13 only one for splits.

@@ -34,7 +34,7 @@ use crate::{
 };
 
 use super::{
-    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme,
+    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme, Restart,
     StateLifecycle, StateMachine, Status,
 };
 
@@ -187,7 +187,7 @@ impl<S: StateMachine> RaftGroup<S> {
         Self::start_from(replica, None, transport, permits, settings).await
     }
 
-    /// Restarts this stopped replica as the sole voter of its group in a new `epoch`, after a
+    /// Restarts this stopped replica as the sole voter of its group in a new epoch, after a
     /// majority was lost forever.
     ///
     /// The new replica applies its whole log, including entries that were never acknowledged, and
@@ -202,7 +202,7 @@ impl<S: StateMachine> RaftGroup<S> {
     /// The settings are invalid.
     pub async fn restart_as_sole_voter<T: Transport>(
         &self,
-        epoch: Epoch,
+        restart: Restart,
         me: String,
         lifecycle: &impl StateLifecycle<S>,
         transport: Arc<T>,
@@ -218,9 +218,9 @@ impl<S: StateMachine> RaftGroup<S> {
         };
         let store = self.store().cloned();
         if let Some(store) = &store {
-            store.recover_replica(epoch, me.clone());
+            store.recover_replica(restart, me.clone());
         }
-        let replica = stopped.take_over(epoch, me, lifecycle);
+        let replica = stopped.take_over(restart, me, lifecycle);
         let permits = self.inner.snapshot_permits.clone();
         Self::start_from(replica, store, transport, permits, settings).await
     }

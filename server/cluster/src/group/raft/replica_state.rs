@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use openraft::{EntryPayload, LogIdOptionExt as _};
 
 use crate::{
-    group::{LogPosition, ReplicaId, StateLifecycle, StateMachine},
+    group::{LogPosition, ReplicaId, Restart, StateLifecycle, StateMachine},
     ids::{Epoch, GroupId, NodeId},
 };
 
@@ -97,20 +97,20 @@ impl<S: StateMachine> ReplicaState<S> {
         self.log.set_abstains(true);
     }
 
-    /// Returns the successor of this replica as the sole voter of `epoch`, at the peer address `addr`.
+    /// Returns the successor of this replica as the sole voter of a new epoch, at the peer address `addr`.
     pub(super) fn take_over(
         &self,
-        epoch: Epoch,
+        restart: Restart,
         addr: String,
         lifecycle: &impl StateLifecycle<S>,
     ) -> Self {
         let Self { group, id, .. } = *self;
         let (log, unapplied) = self.log.take_over();
-        let begin_epoch = |state: &mut S| lifecycle.begin_epoch(state, epoch, id.node);
+        let begin_epoch = |state: &mut S| lifecycle.begin_epoch(state, restart, id.node);
         let machine = self.machine.take_over(&unapplied, (id, addr), begin_epoch);
         Self {
             group,
-            epoch,
+            epoch: restart.epoch,
             id,
             log,
             machine,

@@ -15,7 +15,10 @@ use tokio::{
 use trandb_common::Partitioning;
 use trandb_database::{
     cluster_admin::AdminError,
-    protocol::{CLUSTER_EPOCHS, LEADER_ZONES, OBSTACLES, PARTITIONS, REPLICA_CHANGES, SPLITS},
+    protocol::{
+        CLUSTER_EPOCHS, LEADER_ZONES, OBSTACLES, PARTITIONS, ProtocolVersion, REPLICA_CHANGES,
+        SPLITS,
+    },
 };
 use trandb_engine::ShardId;
 
@@ -317,6 +320,7 @@ impl Admin {
             AdminCommand::RecordShardsIn(epoch, count, patterns) => {
                 self.record_shards(*epoch, *count, patterns).await
             }
+            AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
             AdminCommand::RecoverShard {
                 shard,
                 epoch,
@@ -439,6 +443,28 @@ async fn change_map(groups: &Groups, change: MapCommand) -> AdminReply {
         Ok(_) => AdminReply::Done,
         Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
         Err(_) => AdminReply::NotLeader(None),
+    }
+}
+
+/// Raises the protocol at the leader of the members group. Fails if a node has joined that is not among `members`.
+async fn raise_protocol(
+    groups: &Groups,
+    to: ProtocolVersion,
+    members: &BTreeSet<NodeId>,
+) -> AdminReply {
+    let raise = MapCommand::RaiseProtocol {
+        to,
+        members: members.clone(),
+    };
+    let reply = change_map(groups, raise).await;
+    let map = groups.map(Clone::clone);
+    if !matches!(reply, AdminReply::Done) || map.protocol() >= to {
+        return reply;
+    }
+    match map.node_ids().difference(members).next() {
+        Some(new) => AdminReply::Failed(AdminError::MayHoldNewerData(node_name(&map, *new))),
+        // The new member was removed meanwhile.
+        None => AdminReply::NotLeader(None),
     }
 }
 

@@ -1,10 +1,13 @@
 //! Operator commands between nodes, and their responses.
 
-use std::num::{NonZeroU8, NonZeroU16};
+use std::{
+    collections::BTreeSet,
+    num::{NonZeroU8, NonZeroU16},
+};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::Partitioning;
-use trandb_database::cluster_admin::AdminError;
+use trandb_database::{cluster_admin::AdminError, protocol::ProtocolVersion};
 use trandb_engine::ShardId;
 
 use crate::{
@@ -41,6 +44,9 @@ pub(crate) enum AdminCommand {
     /// Like [`RecordPartitionedShards`](Self::RecordPartitionedShards), for splits that were seen in this epoch of the
     /// cluster. The earlier commands stand for the first epoch.
     RecordShardsIn(Epoch, NonZeroU16, Partitioning),
+    /// Raises the protocol for a recovery, whatever the members offer. Each member must be among these nodes, which
+    /// speak the version or are dead.
+    RaiseProtocol(ProtocolVersion, BTreeSet<NodeId>),
 }
 
 /// The response to an [`AdminCommand`].

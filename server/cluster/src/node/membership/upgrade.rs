@@ -1,4 +1,5 @@
-//! Raises the cluster's [version of the protocol](trandb_database::protocol).
+//! Raises the cluster's [version of the protocol](trandb_database::protocol) once all members offer it. An
+//! operator's [recovery](crate::node::recovery) does not wait for that.
 
 use std::collections::BTreeMap;
 

@@ -49,20 +49,13 @@ impl AutomaticRecovery {
         let mut recovered = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
-            let planned = self.groups.map(|map| {
-                plan_automatic_recovery(
-                    self.mode,
-                    map,
-                    map.recoverable_placement(shard)?,
-                    &summaries,
-                )
-            });
+            let planned = self
+                .groups
+                .map(|map| plan_automatic_recovery(self.mode, map, shard, &summaries));
             let Some((epoch, survivor)) = planned else {
                 continue;
             };
-            let is_partial = summaries
-                .get(&survivor)
-                .is_some_and(|it| it.is_partial_copy);
+            let is_partial = summaries.get(&survivor).is_some_and(|it| it.is_partial());
             if is_partial && !is_undecided(&self.groups, &self.router, shard).await {
                 continue;
             }

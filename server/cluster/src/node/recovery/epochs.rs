@@ -1,15 +1,12 @@
 //! Moves the replicas of this node to the current epochs of their groups.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use trandb_engine::ShardId;
 
 use crate::{
-    group::{ChangeError, Group as _, RaftGroup, ReplicaId, StateMachine},
+    group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
@@ -27,18 +24,16 @@ use crate::{
 /// Time between two checks for a new epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Restarts the members group in `epoch` with this node as its only voter, unless the group has an
-/// active leader or is in that epoch already. Returns whether this node is the survivor.
+/// Restarts the members group with this node as its only voter, unless the group has an
+/// active leader or is in the new epoch already. Returns whether this node is the survivor.
 ///
 /// The [`EpochFollower`] does the work, since the caller may be dropped halfway.
-pub(in crate::node) async fn begin_members_epoch(groups: &Groups, epoch: Epoch) -> bool {
-    let members_group = groups.members_group();
+pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Restart) -> bool {
+    let (members_group, epoch) = (groups.members_group(), restart.epoch);
     if members_group.status().leader_is_active || members_group.epoch() >= epoch {
         return false;
     }
-    groups
-        .requested_members_epoch
-        .store(epoch.0, Ordering::SeqCst);
+    groups.requested_restart.send_replace(Some(restart));
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
     while groups.members_group().epoch() < epoch && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
@@ -94,9 +89,8 @@ impl EpochFollower {
     }
 
     async fn update_members_group(&self) {
-        let requested = self.groups.requested_members_epoch.load(Ordering::SeqCst);
-        if Epoch(requested) > self.groups.members_group().epoch() {
-            self.restart_members_group(Epoch(requested)).await;
+        if let Some(restart) = self.groups.requested_restart.send_replace(None) {
+            self.restart_members_group(restart).await;
         }
         let latest = self.groups.members_group.latest_peer_epoch();
         if latest > self.groups.members_group().epoch() {
@@ -104,12 +98,11 @@ impl EpochFollower {
         }
     }
 
-    async fn restart_members_group(&self, epoch: Epoch) {
+    async fn restart_members_group(&self, restart: Restart) {
         let groups = &self.groups;
         let fence = groups.members_group.fence().await;
         let old = groups.members_group();
-        if old.status().leader_is_active || old.epoch() >= epoch {
-            groups.requested_members_epoch.store(0, Ordering::SeqCst);
+        if old.status().leader_is_active || old.epoch() >= restart.epoch {
             return;
         }
         tracing::error!(
@@ -117,8 +110,8 @@ impl EpochFollower {
             "a group has lost its majority: restarting it from this node's replica"
         );
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
-        let new = factory.restart_as_sole_voter(&old, epoch, addr, &factory.plan);
-        install(&fence, epoch, new.await);
+        let new = factory.restart_as_sole_voter(&old, restart, addr, &factory.plan);
+        install(&fence, restart.epoch, new.await);
     }
 
     /// Replaces the replica of the members group after another node has restarted the group. The map
@@ -145,7 +138,12 @@ impl EpochFollower {
             Some(old) if old.has_log() && old.epoch() >= origin => {
                 let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
                 factory
-                    .restart_as_sole_voter(&old, epoch, addr, &factory.plan.config)
+                    .restart_as_sole_voter(
+                        &old,
+                        Restart::in_epoch(epoch),
+                        addr,
+                        &factory.plan.config,
+                    )
                     .await
             }
             old => {

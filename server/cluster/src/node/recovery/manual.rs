@@ -6,7 +6,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use trandb_database::cluster_admin::AdminError;
+use trandb_database::{cluster_admin::AdminError, protocol::CLUSTER_EPOCHS};
 use trandb_engine::ShardId;
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     cluster_map::{ClusterMap, Placement},
-    group::Group as _,
+    group::{Group as _, Restart},
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
@@ -143,7 +143,7 @@ impl ManualRecovery<'_> {
             survivor: NodeId::NONE,
             ..map.members_placement().clone()
         });
-        let survivors = find_survivors(&placement, &summaries);
+        let survivors = find_survivors(&placement, Epoch::FIRST, &summaries);
         let Survivors::MostComplete(survivor, _) = survivors else {
             return Ok(());
         };
@@ -151,6 +151,7 @@ impl ManualRecovery<'_> {
             return Err(AdminError::MissedMember(name));
         }
         self.check_all_accounted(&survivors, &summaries)?;
+        self.check_releases(&summaries)?;
         let epoch = next_epoch(&survivors, &placement);
         if !self.begin_members_epoch_at(survivor, epoch).await {
             return Err(AdminError::Unknown);
@@ -164,16 +165,17 @@ impl ManualRecovery<'_> {
         Ok(())
     }
 
-    /// Returns whether `survivor` has restarted the members group.
+    /// Returns whether `survivor` has raised the protocol and restarted the members group.
     async fn begin_members_epoch_at(&self, survivor: NodeId, epoch: Epoch) -> bool {
         if survivor == self.groups.node {
-            return begin_members_epoch(self.groups, epoch).await;
+            let protocol = Some(CLUSTER_EPOCHS);
+            return begin_members_epoch(self.groups, Restart { epoch, protocol }).await;
         }
         let others = self.groups.other_holders();
         let Some(to) = others.iter().find(|other| other.node == survivor) else {
             return false;
         };
-        let request = PeerRequest::BeginMembersEpoch(epoch);
+        let request = PeerRequest::BeginMembersEpochAtVersion(epoch, CLUSTER_EPOCHS);
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
         peer_request::send(self.peers, to, &request, deadline).await == Some(true)
     }
@@ -257,7 +259,7 @@ impl ManualRecovery<'_> {
         for shard in map.layout().shards() {
             let summaries = summaries_of_group(summaries, GroupId::of_shard(shard));
             if let Some(placement) = map.recoverable_placement(shard)
-                && find_survivors(placement, &summaries).lack_keys()
+                && find_survivors(placement, map.shard_origin(shard), &summaries).lack_keys()
                 && !self.may_start_empty.contains(&shard)
             {
                 self.check_all_accounted(&Survivors::NoData, &summaries)?;
@@ -275,18 +277,22 @@ impl ManualRecovery<'_> {
         shard: ShardId,
         summaries: &BTreeMap<NodeId, &ReplicaSummary>,
     ) -> Result<(), AdminError> {
-        let placement = self
-            .groups
-            .map(|map| map.recoverable_placement(shard).cloned());
+        let (placement, origin) = self.groups.map(|map| {
+            (
+                map.recoverable_placement(shard).cloned(),
+                map.shard_origin(shard),
+            )
+        });
         let Some(placement) = placement else {
             // The map has lost or not settled the group of a child, and will record it if it has any keys.
             return Ok(());
         };
-        let survivors = find_survivors(&placement, summaries);
+        let survivors = find_survivors(&placement, origin, summaries);
         let Some(survivor) = choose_survivor(&survivors, &placement, summaries) else {
             return Ok(());
         };
         self.check_all_accounted(&survivors, summaries)?;
+        self.check_releases(summaries)?;
         let loses_keys = survivors.lack_keys() && !self.is_undecided_child(shard).await;
         if loses_keys && !self.may_start_empty.contains(&shard) {
             return Err(AdminError::WouldStartEmpty(vec![shard]));
@@ -294,6 +300,7 @@ impl ManualRecovery<'_> {
         if self.groups.map(|map| map.info(survivor).is_none()) {
             return Err(AdminError::SurvivorRemoved(self.member_name(survivor)));
         }
+        self.raise_protocol(summaries).await?;
         let earliest = self.groups.map(|map| map.earliest_recovery_epoch(shard));
         let epoch = next_epoch(&survivors, &placement).max(earliest);
         let command = AdminCommand::RecoverShard {
@@ -312,6 +319,35 @@ impl ManualRecovery<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Lets the members group raise the protocol to version 13, unless it has that version.
+    async fn raise_protocol(
+        &self,
+        summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+    ) -> Result<(), AdminError> {
+        if self.groups.map(ClusterMap::protocol) >= CLUSTER_EPOCHS {
+            return Ok(());
+        }
+        let accounted = summaries.keys().chain(&self.dead).copied().collect();
+        let command = AdminCommand::RaiseProtocol(CLUSTER_EPOCHS, accounted);
+        self.admin.run_at_leader(&command, self.deadline).await
+    }
+
+    /// Fails if a node answers that would exit at version 13.
+    fn check_releases(
+        &self,
+        summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+    ) -> Result<(), AdminError> {
+        let Some((node, _)) = summaries.iter().find(|(_, it)| it.is_of_earlier_release()) else {
+            return Ok(());
+        };
+        let member = self.member_name(*node);
+        tracing::warn!(
+            member,
+            "refused a recovery: this member runs an earlier release"
+        );
+        Err(AdminError::NeedsUpgrade(CLUSTER_EPOCHS))
     }
 
     /// Whether `shard` is a child whose parent still has all its keys. That parent may have been recovered just now.

@@ -34,6 +34,16 @@
 //! replica is deleted once the cluster goes on without it. Recoveries that know nothing of each other may choose the
 //! same epochs, so their nodes [refuse each other](crate::timeline).
 //!
+//! # The version of the protocol
+//!
+//! Only [version 13](trandb_database::protocol::CLUSTER_EPOCHS) has those rules. So an operator's recovery raises the
+//! version before it changes any group, whatever the members offer. The survivor of the members group raises it in its own
+//! map. If that group has its quorum, its leader does so. A dead node of an earlier release exits when it sees the version.
+//!
+//! The recovery is refused while such a node answers, since that node may have its data only in memory. The operator can
+//! send the command to that node instead. Its requests restart the groups at the old version, as do automatic recoveries.
+//! [`stored_children`] deals with the leftovers.
+//!
 //! # Data loss
 //!
 //! Writes that a majority had acknowledged and the survivor had not received are lost. The versions
@@ -47,7 +57,9 @@
 //! - A node in a later epoch never again votes, acknowledges or confirms anything in an earlier
 //!   one.
 //! - Every node that may hold a replica is asked, removed ones included. Any of them may be the survivor.
-//! - A shard starts empty, or from a partial copy of its split, only if an operator has accepted that for this shard.
+//! - A shard starts empty, or from a partial copy of its split, only if an operator has accepted that for this shard,
+//!   or if it is a child whose parent is undecided and still has all its keys. A release before version 13 does not tell
+//!   of partial copies.
 //! - No map is recovered without a running member that it has missed, and no outdated map recovers a shard.
 //! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - Data that is not known to be lost is kept until the group goes on without it.

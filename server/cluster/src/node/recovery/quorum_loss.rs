@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::HEALTH_REPORTS;
+use trandb_engine::ShardId;
 
 use crate::{
     cluster_map::{ClusterMap, Placement},
@@ -29,9 +30,22 @@ pub(in crate::node) struct ReplicaSummary {
     pub(super) voters: Vec<BTreeSet<ReplicaId>>,
     /// Whether the replica takes no part in elections.
     pub(super) abstains: bool,
-    /// Whether it is the replica of a child that lacks pages of its split. Not in the encoding of earlier versions.
+    /// Whether it is the replica of a child that lacks pages of its split. `None` from a release before version 13,
+    /// whose encoding lacks it.
     #[serde(skip)]
-    pub(in crate::node) is_partial_copy: bool,
+    pub(super) is_partial_copy: Option<bool>,
+}
+
+impl ReplicaSummary {
+    /// Whether the replica is known to be a partial copy.
+    pub(in crate::node) fn is_partial(&self) -> bool {
+        self.is_partial_copy == Some(true)
+    }
+
+    /// Whether its node runs a release that does not speak version 13.
+    pub(super) fn is_of_earlier_release(&self) -> bool {
+        self.is_partial_copy.is_none()
+    }
 }
 
 /// The replicas that are left of a group.
@@ -50,15 +64,17 @@ impl Survivors<'_> {
     pub(super) fn lack_keys(&self) -> bool {
         match self {
             Self::Sufficient => false,
-            Self::MostComplete(_, replica) => replica.is_partial_copy,
+            Self::MostComplete(_, replica) => replica.is_partial(),
             Self::NoData => true,
         }
     }
 }
 
-/// Finds the survivors of a group from the summaries of all nodes that answer.
+/// Finds the survivors of a group from the summaries of all nodes that answer. Replicas from before the group's
+/// [`origin`](ClusterMap::shard_origin) belong to a lost group with the same id.
 pub(super) fn find_survivors<'a>(
     placement: &Placement,
+    origin: Epoch,
     summaries: &BTreeMap<NodeId, &'a ReplicaSummary>,
 ) -> Survivors<'a> {
     let is_led = summaries.iter().any(|(node, replica)| {
@@ -67,7 +83,7 @@ pub(super) fn find_survivors<'a>(
     });
     let with_data = summaries
         .iter()
-        .filter(|(_, replica)| replica.last.is_some() && replica.epoch >= placement.epoch.origin());
+        .filter(|(_, replica)| replica.last.is_some() && replica.epoch >= origin);
     let most_complete = with_data
         .max_by_key(|(node, replica)| (replica.epoch, replica.last, replica.is_leader, **node));
     let Some((node, most_complete)) = most_complete else {
@@ -183,10 +199,11 @@ pub(super) fn next_epoch(survivors: &Survivors<'_>, placement: &Placement) -> Ep
 pub(super) fn plan_automatic_recovery(
     mode: RecoveryMode,
     map: &ClusterMap,
-    placement: &Placement,
+    shard: ShardId,
     summaries: &BTreeMap<NodeId, &ReplicaSummary>,
 ) -> Option<(Epoch, NodeId)> {
-    let survivors = find_survivors(placement, summaries);
+    let placement = map.recoverable_placement(shard)?;
+    let survivors = find_survivors(placement, map.shard_origin(shard), summaries);
     let is_allowed = match mode {
         _ if survivors == Survivors::NoData => false,
         _ if is_blocked_by_abstentions(&survivors, summaries) => true,
@@ -241,7 +258,7 @@ mod tests {
     fn replica(index: u64) -> ReplicaSummary {
         ReplicaSummary {
             abstains: false,
-            is_partial_copy: false,
+            is_partial_copy: Some(false),
             epoch: Epoch(1),
             last: Some(LogPosition { term: 1, index }),
             leader: None,
@@ -264,7 +281,7 @@ mod tests {
         let summaries = replicas.iter();
         let summaries = summaries.map(|(node, replica)| (NodeId(*node), replica));
         let summaries = summaries.collect();
-        let survivors = find_survivors(placement, &summaries);
+        let survivors = find_survivors(placement, Epoch::FIRST, &summaries);
         choose_survivor(&survivors, placement, &summaries).map(|node| node.0)
     }
 
@@ -383,7 +400,7 @@ mod tests {
             let new = empty();
             let summaries = [(1, survivor), (4, &new), (5, &new)];
             let summaries = summaries.map(|(node, replica)| (NodeId(node), replica));
-            plan_automatic_recovery(mode, map, &placement(1, 0), &summaries.into())
+            plan_automatic_recovery(mode, map, ShardId(0), &summaries.into())
         };
         let follower = replica(5);
         let leader = ReplicaSummary {
@@ -407,12 +424,7 @@ mod tests {
     fn abstaining_majority_recovers_once_all_answer() {
         let plan = |replicas: &[&ReplicaSummary]| {
             let summaries = (1..).map(NodeId).zip(replicas.iter().copied()).collect();
-            plan_automatic_recovery(
-                RecoveryMode::Manual,
-                &initial_map(),
-                &placement(1, 0),
-                &summaries,
-            )
+            plan_automatic_recovery(RecoveryMode::Manual, &initial_map(), ShardId(0), &summaries)
         };
         let (voter, crashed) = (
             replica(9),
@@ -515,7 +527,7 @@ mod tests {
     #[test]
     fn only_an_inherited_child_continues_from_a_replica_of_before_the_recovery() {
         let earlier = ReplicaSummary {
-            is_partial_copy: false,
+            is_partial_copy: Some(false),
             epoch: Epoch(3),
             last: Some(LogPosition::default()),
             leader: None,
@@ -524,14 +536,15 @@ mod tests {
             voters: Vec::new(),
             abstains: false,
         };
-        let has_data = |epoch| {
+        let has_data = |epoch: Epoch| {
             let placement = Placement {
                 epoch,
                 voters: BTreeSet::new(),
                 leader: NodeId::NONE,
                 survivor: NodeId::NONE,
             };
-            find_survivors(&placement, &[(NodeId(1), &earlier)].into()) != Survivors::NoData
+            find_survivors(&placement, epoch.origin(), &[(NodeId(1), &earlier)].into())
+                != Survivors::NoData
         };
         for members_epoch in [Epoch(2), Epoch(3)] {
             let inherited = Epoch::inherited_in(members_epoch);

@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use trandb_database::protocol::CLUSTER_EPOCHS;
-use trandb_engine::{Command, ShardId, SplitCommand};
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use trandb_engine::{Command, SplitCommand};
 
 use super::quorum_loss::ReplicaSummary;
 use crate::{
-    cluster_map::ClusterMap,
+    codec::decode,
     group::{Group as _, LogPosition, RaftGroup, Role, StateMachine},
     ids::{Epoch, GroupId, NodeId},
+    limits::PEER_REQUEST_TIMEOUT,
     node::{
         peer_request::{self, PeerRequest},
         replicas::{groups::Groups, replica::Replica},
     },
     peer::Peers,
-    transport::Address,
+    transport::{Address, Refusal, Transport as _, TransportError},
 };
 
 impl ReplicaSummary {
@@ -28,7 +30,7 @@ impl ReplicaSummary {
             created: LogPosition::default(),
             voters: Vec::new(),
             abstains: false,
-            is_partial_copy: false,
+            is_partial_copy: Some(false),
         }
     }
 
@@ -44,7 +46,7 @@ impl ReplicaSummary {
             created: group.id().created,
             voters: group.voters(),
             abstains: group.abstains(),
-            is_partial_copy: false,
+            is_partial_copy: Some(false),
         }
     }
 }
@@ -54,7 +56,7 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
     let founding = groups.layout.get().founding().get();
     let shards = groups.shards().map(|(shard, slot)| match slot.replica() {
         Some(replica) => ReplicaSummary {
-            is_partial_copy: shard.0 >= founding && !has_last_page(&replica),
+            is_partial_copy: Some(shard.0 >= founding && !has_last_page(&replica)),
             ..ReplicaSummary::new(&replica)
         },
         None => ReplicaSummary::empty(slot.epoch()),
@@ -92,40 +94,29 @@ pub(super) async fn collect_summaries(
     peers: &Peers,
 ) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
     let others = groups.other_holders();
-    let mut summaries = ask(groups, peers, &others).await;
+    let answers = others
+        .iter()
+        .map(async |to| Some((to.node, ask(peers, to).await?)));
+    let mut summaries: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().collect();
     summaries.insert(groups.node, replica_summaries(groups));
-    groups.map(|map| {
-        for replicas in summaries.values_mut() {
-            let shards = (0..).map(ShardId).zip(replicas.iter_mut().skip(1));
-            for (shard, replica) in shards {
-                if replica.epoch < map.shard_origin(shard) {
-                    *replica = ReplicaSummary::empty(replica.epoch);
-                }
-            }
-        }
-    });
     summaries
 }
 
-async fn ask(
-    groups: &Groups,
-    peers: &Peers,
-    nodes: &[Address],
-) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
-    if groups.map(ClusterMap::protocol) < CLUSTER_EPOCHS {
-        let responses = peer_request::send_to_all(peers, nodes, &PeerRequest::ReplicaSummaries);
-        return responses.await.into_iter().collect();
-    }
-    let responses =
-        peer_request::send_to_all(peers, nodes, &PeerRequest::ReplicaSummariesWithCopies);
-    let join = |(is_partial_copy, summary)| ReplicaSummary {
-        is_partial_copy,
+/// Fetches the summaries of one node. A release before version 13 refuses the first request, and gets the older one.
+async fn ask(peers: &Peers, to: &Address) -> Option<Vec<ReplicaSummary>> {
+    let deadline = || Instant::now() + PEER_REQUEST_TIMEOUT;
+    let request = PeerRequest::ReplicaSummariesWithCopies.to_request();
+    let pairs: Vec<_> = match peers.call(to, request, deadline()).await {
+        Err(TransportError::Refused(Refusal::Malformed)) => {
+            return peer_request::send(peers, to, &PeerRequest::ReplicaSummaries, deadline()).await;
+        }
+        response => decode(&response.ok()?)?,
+    };
+    let join = |(is_partial, summary)| ReplicaSummary {
+        is_partial_copy: Some(is_partial),
         ..summary
     };
-    let responses = responses.await.into_iter();
-    responses
-        .map(|(node, pairs): (_, Vec<_>)| (node, pairs.into_iter().map(join).collect()))
-        .collect()
+    Some(pairs.into_iter().map(join).collect())
 }
 
 /// Whether some node knows of a later recovery of the members group. This node's map must then recover no shard: the

@@ -8,7 +8,7 @@ use super::{known_layout::KnownLayout, replica::Replica};
 use crate::{
     cluster_map::{BootstrapPlan, ClusterMap},
     group::{
-        ChangeError, Group as _, GroupStore, RaftGroup, ReplicaId, ReplicaState, Settings,
+        ChangeError, Group as _, GroupStore, RaftGroup, ReplicaId, ReplicaState, Restart, Settings,
         SnapshotPermits, StateLifecycle, StateMachine,
     },
     ids::{Epoch, GroupId, NodeId},
@@ -115,13 +115,13 @@ impl ReplicaFactory {
     pub(crate) async fn restart_as_sole_voter<S: StateMachine>(
         &self,
         old: &RaftGroup<S>,
-        epoch: Epoch,
+        restart: Restart,
         addr: &str,
         lifecycle: &impl StateLifecycle<S>,
     ) -> Result<RaftGroup<S>, ChangeError> {
         old.shutdown().await;
         let (addr, peers) = (addr.to_owned(), Arc::clone(&self.peers));
-        old.restart_as_sole_voter(epoch, addr, lifecycle, peers, &self.settings)
+        old.restart_as_sole_voter(restart, addr, lifecycle, peers, &self.settings)
             .await
     }
 }

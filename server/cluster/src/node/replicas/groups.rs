@@ -3,19 +3,19 @@
 use std::{
     sync::{
         Arc, Mutex, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use trandb_database::protocol::PACKED_SIZES;
 use trandb_engine::ShardId;
 
 use super::{known_layout::KnownLayout, replica::Replica, slot::ReplicaSlot};
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
-    group::{Group as _, ProposeError, RaftGroup},
+    group::{Group as _, ProposeError, RaftGroup, Restart},
     ids::NodeId,
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     node::{lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name},
@@ -37,8 +37,8 @@ pub(crate) struct Groups {
     /// Its history follows the newest map too.
     identity: Identity,
     pub(crate) members_group: ReplicaSlot<ClusterMap>,
-    /// The epoch of the members group that this node is asked to begin alone; 0 for none.
-    pub(crate) requested_members_epoch: AtomicU64,
+    /// The restart of the members group that this node is asked for.
+    pub(crate) requested_restart: watch::Sender<Option<Restart>>,
     pub(crate) layout: Arc<KnownLayout>,
     /// A slot for each shard that the cluster may come to have.
     shards: Box<[ReplicaSlot<Replica>]>,
@@ -70,7 +70,7 @@ impl Groups {
             info,
             addresses: Arc::clone(peers.addresses()),
             identity: peers.identity().clone(),
-            requested_members_epoch: AtomicU64::new(0),
+            requested_restart: watch::Sender::default(),
             layout,
             slot_count,
             members_group: ReplicaSlot::with(members_group),

@@ -11,7 +11,7 @@ use trandb_engine::{
 use super::{known_layout::KnownLayout, steady_clock::SteadyClock};
 use crate::{
     cluster_map::ClusterConfig,
-    group::{Group as _, RaftGroup, StateLifecycle, StateMachine},
+    group::{Group as _, RaftGroup, Restart, StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     node::health::memory::LocalMemory,
 };
@@ -86,7 +86,7 @@ impl StateLifecycle<Replica> for ClusterConfig {
     }
 
     /// Begins a new version epoch, since data may have been lost.
-    fn begin_epoch(&self, replica: &mut Replica, epoch: Epoch, _: NodeId) {
+    fn begin_epoch(&self, replica: &mut Replica, Restart { epoch, .. }: Restart, _: NodeId) {
         replica.track_memory(|shard| shard.begin_epoch(self.version_epoch_at(epoch)));
         if let Some(context) = &replica.context {
             context.lock_released.notify_waiters();

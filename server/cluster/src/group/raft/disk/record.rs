@@ -4,6 +4,7 @@
 //! variants and fields is part of the format.
 
 use serde::{Deserialize, Serialize};
+use trandb_database::protocol::ProtocolVersion;
 
 use crate::{
     codec::InvalidRecord,
@@ -35,6 +36,12 @@ pub(crate) enum Record<C> {
     Recover { epoch: Epoch, addr: String },
     /// The replica begins or ceases to abstain.
     Abstain(bool),
+    /// Like [`Recover`](Self::Recover), for the members group. The map first rises to this version of the protocol.
+    RecoverAtVersion {
+        epoch: Epoch,
+        addr: String,
+        protocol: ProtocolVersion,
+    },
 }
 
 /// The first chunk of a snapshot file. The chunks of the state follow, if there is a replica.

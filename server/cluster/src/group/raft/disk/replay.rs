@@ -10,7 +10,7 @@ use trandb_storage::{OpenError, SnapshotReader};
 use crate::{
     codec::{InvalidRecord, decode_record},
     group::{
-        Settings, StateLifecycle, StateMachine,
+        Restart, Settings, StateLifecycle, StateMachine,
         raft::{
             replica_state::ReplicaState,
             types::{LogId, log_id},
@@ -110,7 +110,20 @@ impl<S: StateMachine> Replay<S> {
             (Record::Abstain(abstains), Some(replica)) => replica.log.set_abstains(abstains),
             (Record::Recover { epoch, addr }, Some(replica)) => {
                 self.slot.epoch = epoch;
-                self.replica = Some(replica.take_over(epoch, addr, lifecycle));
+                self.replica = Some(replica.take_over(Restart::in_epoch(epoch), addr, lifecycle));
+            }
+            (
+                Record::RecoverAtVersion {
+                    epoch,
+                    addr,
+                    protocol,
+                },
+                Some(replica),
+            ) => {
+                let protocol = Some(protocol);
+                self.slot.epoch = epoch;
+                self.replica =
+                    Some(replica.take_over(Restart { epoch, protocol }, addr, lifecycle));
             }
         }
         Ok(())

@@ -16,7 +16,7 @@ use trandb_storage::{
 use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
 use crate::{
     codec::encode_record,
-    group::{ReplicaId, StateMachine},
+    group::{ReplicaId, Restart, StateMachine},
     ids::{Epoch, GroupId},
 };
 
@@ -102,11 +102,18 @@ impl GroupStore {
         self.append(&Record::<()>::Slot(*slot));
     }
 
-    /// Records that the replica continues as the sole voter of `epoch`.
-    pub(crate) fn recover_replica(&self, epoch: Epoch, addr: String) {
+    /// Records that the replica continues as the sole voter of a new epoch.
+    pub(crate) fn recover_replica(&self, Restart { epoch, protocol }: Restart, addr: String) {
         let mut slot = self.slot();
         slot.epoch = epoch;
-        self.append(&Record::<()>::Recover { epoch, addr });
+        self.append::<()>(&match protocol {
+            Some(protocol) => Record::RecoverAtVersion {
+                epoch,
+                addr,
+                protocol,
+            },
+            None => Record::Recover { epoch, addr },
+        });
     }
 
     /// Writes the snapshot of a slot without a replica, which frees the space of a deleted one. Returns
