@@ -152,7 +152,9 @@ fn uses(record: &Record) -> Vec<(Feature, Range)> {
 }
 
 fn uses_of_transaction(transaction: &Transaction) -> Vec<(Feature, Range)> {
-    let mut uses = Vec::new();
+    let claim = transaction.claim.as_ref();
+    let mut uses =
+        Vec::from_iter(claim.map(|(claim, _)| (Feature::Claims, Range::prefix(&claim.prefix))));
     for check in &transaction.checks {
         match check {
             Check::Version(..) | Check::Alive(_) => {}

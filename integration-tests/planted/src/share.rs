@@ -32,10 +32,11 @@ const CRATES: [&str; 4] = [
 ];
 
 /// The tests that run random programs, the cheapest first.
-const PROGRAMS: [(&str, &str); 10] = [
+const PROGRAMS: [(&str, &str); 11] = [
     ("integration", "simulation::programs::random_programs"),
     ("integration", "simulation::programs::snapshots"),
     ("integration", "simulation::programs::sessions"),
+    ("integration", "simulation::programs::claims"),
     ("integration", "simulation::programs::partitions"),
     ("integration", "simulation::programs::a_shard_stays_down"),
     ("cluster_simulation", "seeds::programs"),

@@ -20,12 +20,12 @@ use tokio::{
 use trandb_client::{Client, ClientBuilder, Endpoint, Transport as _};
 use trandb_model::{
     api::{
-        Call, PREFIX, Page, Query, Range, Reply, Request, Row, Rows, Snapshot, Token, Transaction,
-        WatchRequest, WatchStart, Write,
+        Call, ClaimAction, PREFIX, Page, Query, Range, Reply, Request, Row, Rows, Snapshot, Token,
+        Transaction, WatchRequest, WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
     judge::{Copied, Environment, Event, FORGOTTEN_WITHIN, History, Record},
-    spec::ADMIN,
+    spec::{ADMIN, CLAIMED},
 };
 
 use super::{
@@ -123,9 +123,18 @@ impl<'a, D: Backend> Driver<'a, D> {
         Self { has_copies, ..self }
     }
 
-    /// Removes the keys of a program that was cut off, once its last requests have ended.
+    /// Removes the claims and keys of a program that was cut off, once its last requests have ended.
     pub(super) async fn clean_up(self) {
         sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
+        if self.program.has(Feature::Claims) {
+            self.end_claims().await;
+            // Only a write finds a claim that a node with an old protocol has not listed.
+            self.insist_despite_claims(Call::Commit(Transaction {
+                writes: Generator::watched_keys().map(Write::Delete).collect(),
+                ..Transaction::default()
+            }))
+            .await;
+        }
         self.delete_all_keys().await;
     }
 
@@ -320,6 +329,37 @@ impl<'a, D: Backend> Driver<'a, D> {
         }
     }
 
+    /// Like [`insist`](Self::insist), and ends all claims if one refuses the call.
+    async fn insist_despite_claims(&self, call: Call) -> Reply {
+        loop {
+            match self.insist(call.clone()).await {
+                reply if reply.reason() == Some(CLAIMED) => self.end_claims().await,
+                reply => return reply,
+            }
+        }
+    }
+
+    /// Ends all claims as an operator would. Gives up at a node whose protocol has none.
+    async fn end_claims(&self) {
+        let list = lock(&self.generator).as_admin(Call::ListClaims);
+        loop {
+            match self.send(&list).await {
+                Reply::Claims(claims) if claims.is_empty() => return,
+                Reply::Claims(claims) => {
+                    for claim in claims {
+                        self.insist(Call::Commit(Transaction {
+                            claim: Some((claim, ClaimAction::End)),
+                            ..Transaction::default()
+                        }))
+                        .await;
+                    }
+                }
+                reply if reply.reason() == Some("protocol_too_old") => return,
+                _ => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
     /// Returns `None` if faults, limits or rights prevent the watch.
     async fn begin_watch(&self, request: WatchRequest) -> Result<Option<Watcher>, String> {
         let mut rng = self.transport.fork_rng();
@@ -366,7 +406,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             .expect("legal settings")
     }
 
-    /// Reads the final state, ends the snapshots, and then writes the transaction at which all watches end.
+    /// Reads the final state, ends the snapshots and claims, and then writes the transaction at which all watches end.
     async fn finish(&self) -> Result<(), String> {
         if lock(&self.records)
             .iter()
@@ -391,6 +431,9 @@ impl<'a, D: Backend> Driver<'a, D> {
         for snapshot in snapshots {
             self.end_snapshot(snapshot).await;
         }
+        if self.program.has(Feature::Claims) {
+            self.end_claims().await;
+        }
         if self.environment.has_small_budgets {
             self.delete_all_keys().await;
         }
@@ -408,6 +451,9 @@ impl<'a, D: Backend> Driver<'a, D> {
             && !matches!(reply, Reply::Committed(_))
         {
             is_unknown |= reply.is_unknown();
+            if reply.reason() == Some(CLAIMED) {
+                self.end_claims().await;
+            }
             sleep(RETRY_PAUSE).await;
         }
         if is_unknown {
@@ -468,7 +514,8 @@ impl<'a, D: Backend> Driver<'a, D> {
 
     async fn delete_all_keys(&self) {
         while matches!(
-            self.insist(Call::DeleteMany(all_keys(1_000))).await,
+            self.insist_despite_claims(Call::DeleteMany(all_keys(1_000)))
+                .await,
             Reply::Deleted(_, 1.., _)
         ) {}
     }

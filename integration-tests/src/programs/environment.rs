@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_database::protocol::OBSTACLES;
+use trandb_database::protocol::{CLAIMS, OBSTACLES};
 use trandb_engine::Limit;
 use trandb_model::{
     generator::{Feature, Program},
@@ -47,6 +47,9 @@ pub(super) fn of(
         has_old_protocol: plan.map_or(is_cluster, |plan| {
             plan.held_protocol.is_some_and(|held| held < OBSTACLES)
         }),
+        // The operator of a deployment may upgrade all nodes.
+        lacks_claims: scenario.deployment().is_none()
+            && plan.is_some_and(|plan| plan.held_protocol.is_some_and(|held| held < CLAIMS)),
         has_large_results,
         retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
         has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..))),

@@ -4,7 +4,8 @@
 //! the calls, `watchers` follows the watches with the client library, and `copies` runs a continuous backup and a mirror.
 //!
 //! A [deployment](crate::scenario::Deployment) runs one program after another, beside a `ledger`. An operation that may
-//! lose writes cuts the present program off. The next one begins with no keys, and is judged as strictly as any.
+//! lose writes cuts the present program off. The next one begins with no keys and no claims, and is judged as strictly
+//! as any.
 
 mod copies;
 mod driver;
@@ -70,9 +71,19 @@ pub(crate) enum Stage {
     Finished,
 }
 
+/// Draws a program, with claims for one seed in three.
+fn draw_program(seed: Seed, choices: &mut Choices) -> Program {
+    let mut program = Program::draw(choices);
+    let has_claims = seed.rng("claims").u8(..3) == 0;
+    program
+        .features
+        .extend(has_claims.then_some(Feature::Claims));
+    program
+}
+
 /// Draws a scenario with a program for a simulation.
 pub fn scenario(seed: Seed) -> Scenario {
-    let mut program = Program::draw(&mut Choices::Random(seed.rng("program")));
+    let mut program = draw_program(seed, &mut Choices::Random(seed.rng("program")));
     program.features.remove(&Feature::Backups);
     let mut scenario = with_program(seed, program);
     // Only large values can fill the memory.
@@ -197,7 +208,7 @@ pub fn scenario_with(seed: Seed, features: &[Feature]) -> Scenario {
 
 /// Draws a scenario with a short program for a server in real time, which has no tokens and no partitions.
 pub fn real_scenario(seed: Seed) -> Scenario {
-    let mut program = Program::draw(&mut Choices::Random(seed.rng("program")));
+    let mut program = draw_program(seed, &mut Choices::Random(seed.rng("program")));
     program.features.remove(&Feature::Rights);
     program.features.insert(Feature::Backups);
     let mut scenario = with_program(
@@ -222,7 +233,7 @@ pub fn scenario_of_bytes(bytes: &[u8]) -> Scenario {
     let mut program = Program {
         calls: 25,
         decisions: Some(decisions.into()),
-        ..Program::draw(&mut choices)
+        ..draw_program(seed, &mut choices)
     };
     // These take too long for a fuzzer.
     let is_slow = |feature: &Feature| {
@@ -286,7 +297,7 @@ pub(crate) fn layers(scenario: &Scenario) -> Layers {
     }
 }
 
-/// Runs the program of a scenario, removes its keys, and judges its history.
+/// Runs the program of a scenario, removes its keys and claims, and judges its history.
 ///
 /// # Errors
 ///

@@ -106,7 +106,7 @@ fn one_shard() {
     counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
-/// At this version shards cannot name the prepared writes of a range.
+/// At this version shards cannot name the prepared writes of a range, and claims are refused.
 #[test]
 fn programs_during_an_upgrade() {
     let scenario = |seed| {
@@ -117,6 +117,7 @@ fn programs_during_an_upgrade() {
                 Feature::Updates,
                 Feature::Listings,
                 Feature::Watches,
+                Feature::Claims,
             ],
         )
     };

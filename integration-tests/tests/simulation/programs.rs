@@ -101,6 +101,22 @@ fn sessions() {
     );
 }
 
+/// Claims beside all kinds of writes, and beside the deletions that pass them.
+#[test]
+fn claims() {
+    assert_legal(
+        "programs::claims",
+        &[
+            Feature::Claims,
+            Feature::Ranges,
+            Feature::Listings,
+            Feature::Expiry,
+            Feature::Sessions,
+            Feature::Ids,
+        ],
+    );
+}
+
 /// Requests within partitions beside those across them.
 #[test]
 fn partitions() {
@@ -172,6 +188,8 @@ fn assert_covers_everything(counts: &Counts) {
             "session_full",
             "session_required",
             "outcomes_full",
+            "claimed",
+            "claim_ended",
         ]
         .map(coverage::error),
     );

@@ -40,6 +40,8 @@ pub enum Call {
     RenewSession(Session),
     /// Ends a session, and deletes its keys.
     CloseSession(Session),
+    /// `GET /claims`.
+    ListClaims,
     /// A fixed request that changes no key.
     Probe(&'static Probe),
 }

@@ -8,7 +8,8 @@ use http::Response;
 use serde_json::Value as Json;
 
 use super::{
-    Call, Check, Committed, Key, Problem, Query, Range, Read, Reply, Row, Rows, Transaction, Write,
+    Call, Check, Claim, Committed, Key, Problem, Query, Range, Read, Reply, Row, Rows, Transaction,
+    Write,
 };
 
 impl Call {
@@ -150,7 +151,19 @@ fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply
         Call::OpenSession(..) | Call::RenewSession(_) => {
             Reply::Session(text(&json["session"])?, json["ttl"].as_u64()?)
         }
+        Call::ListClaims => {
+            let claims = json["claims"].as_array()?.iter().map(claim);
+            Reply::Claims(claims.collect::<Option<_>>()?)
+        }
         Call::EndSnapshot(_) | Call::CloseSession(_) | Call::Probe(_) => Reply::Done,
+    })
+}
+
+fn claim(row: &Json) -> Option<Claim> {
+    Some(Claim {
+        prefix: text(&row["prefix"])?,
+        id: text(&row["id"])?,
+        purpose: text(&row["purpose"])?,
     })
 }
 

@@ -6,8 +6,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value as Json, json};
 
 use super::{
-    Call, Check, Page, Query, Range, Read, ReadCondition, Request, Snapshot, Token, Transaction,
-    Ttl, Update, Write,
+    Call, Check, Claim, ClaimAction, Page, Query, Range, Read, ReadCondition, Request, Snapshot,
+    Token, Transaction, Ttl, Update, Write,
 };
 
 impl Transaction {
@@ -129,6 +129,7 @@ fn encode(call: &Call) -> Message {
         Call::OpenSession(ttl, None) => Message::new("POST /sessions").json(&json!({"ttl": ttl})),
         Call::RenewSession(session) => Message::new(format!("POST /sessions/{}/renew", session.id)),
         Call::CloseSession(session) => Message::new(format!("DELETE /sessions/{}", session.id)),
+        Call::ListClaims => Message::new("GET /claims"),
         Call::Probe(probe) => {
             let mut message = Message::new(probe.line).body(probe.body);
             message
@@ -233,6 +234,7 @@ fn encode_transaction(transaction: &Transaction) -> Message {
             "receipts",
             json!((!transaction.receipts.is_empty()).then_some(&transaction.receipts)),
         ),
+        ("claim", json!(transaction.claim.as_ref().map(claim_row))),
         ("timeout_ms", json!(Transaction::TIMEOUT_MS)),
     ]);
     Message::new("POST /transactions")
@@ -269,6 +271,21 @@ fn range_row(range: &Range) -> Json {
         ("after", json!(range.after)),
         ("end", json!(range.end)),
         ("last", json!(range.last)),
+    ])
+}
+
+fn claim_row((claim, action): &(Claim, ClaimAction)) -> Json {
+    let action = match action {
+        // Half of the uses rely on the default.
+        ClaimAction::Use => claim.id.ends_with('0').then_some("use"),
+        ClaimAction::Take => Some("take"),
+        ClaimAction::End => Some("end"),
+    };
+    object([
+        ("id", json!(claim.id)),
+        ("prefix", json!(claim.prefix)),
+        ("purpose", json!(claim.purpose)),
+        ("action", json!(action)),
     ])
 }
 

@@ -39,3 +39,24 @@ pub struct Session {
     /// The token that has opened it.
     pub owner: Option<&'static Token>,
 }
+
+/// The exclusive right to write the keys with a prefix. Two claims are the same only if all their fields are equal.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Claim {
+    /// The prefix of its keys.
+    pub prefix: String,
+    /// Its id.
+    pub id: Id,
+    /// The kind of its holder.
+    pub purpose: String,
+}
+
+impl Claim {
+    pub(crate) fn covers(&self, key: &str) -> bool {
+        key.starts_with(&self.prefix)
+    }
+
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.covers(&other.prefix) || other.covers(&self.prefix)
+    }
+}

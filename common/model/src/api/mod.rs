@@ -9,9 +9,9 @@ mod transaction;
 
 pub use self::{
     call::{Call, Probe, Query, ReadCondition, Request, WatchRequest, WatchStart},
-    handles::{Session, Snapshot, Token},
+    handles::{Claim, Session, Snapshot, Token},
     reply::{Change, ChangeKind, Committed, Problem, Reply, Row, Rows},
-    transaction::{Check, Page, Range, Read, Transaction, Ttl, Update, Write},
+    transaction::{Check, ClaimAction, Page, Range, Read, Transaction, Ttl, Update, Write},
 };
 
 /// A key.
@@ -20,7 +20,7 @@ pub type Key = String;
 /// The opaque version of a key or a range.
 pub type Version = String;
 
-/// The id of a transaction, a session or a snapshot.
+/// The id of a transaction, a session, a snapshot or a claim.
 pub type Id = String;
 
 /// The prefix of all keys of a program. Other clients may use other keys meanwhile.

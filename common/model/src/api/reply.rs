@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
-use super::{Id, Key, Range, Version};
+use super::{Claim, Id, Key, Range, Version};
 
 /// The reply to a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub enum Reply {
     Snapshot(Id, String),
     /// The id of a session, and its time to live in seconds.
     Session(Id, u64),
+    /// The claims, in the order of the response.
+    Claims(Vec<Claim>),
 }
 
 impl Reply {
@@ -56,6 +58,14 @@ impl Reply {
     pub fn code(&self) -> Option<&str> {
         match self {
             Self::Failed(problem) => Some(&problem.code),
+            _ => None,
+        }
+    }
+
+    /// The reason of an error.
+    pub fn reason(&self) -> Option<&str> {
+        match self {
+            Self::Failed(problem) => Some(&problem.reason),
             _ => None,
         }
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Id, Key, Session, Version};
+use super::{Claim, Id, Key, Session, Version};
 
 /// The keys with a prefix that lie within all bounds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -207,6 +207,17 @@ impl Write {
     }
 }
 
+/// What a transaction does with its claim. After each action it may write the claim's keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClaimAction {
+    /// The claim must exist.
+    Use,
+    /// The claim exists afterwards.
+    Take,
+    /// The claim is gone afterwards.
+    End,
+}
+
 /// Operations that happen at one moment, or not at all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transaction {
@@ -222,9 +233,16 @@ pub struct Transaction {
     pub acknowledged: Vec<(Id, Key)>,
     /// The receipts of such transactions.
     pub receipts: Vec<String>,
+    /// The claim that it uses, takes or ends.
+    pub claim: Option<(Claim, ClaimAction)>,
 }
 
 impl Transaction {
+    /// Whether it can change neither a key nor a claim.
+    pub fn is_read_only(&self) -> bool {
+        self.writes.is_empty() && matches!(self.claim, None | Some((_, ClaimAction::Use)))
+    }
+
     /// The sessions that must be alive.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
         let checked = self.checks.iter().filter_map(|check| match check {

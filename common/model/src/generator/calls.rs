@@ -12,7 +12,7 @@ use crate::api::{
 type Draw = fn(&mut Generator) -> Option<Call>;
 
 /// Each kind of call with its weight, and the feature that it needs. A draw fails if its call needs an earlier one.
-const KINDS: [(usize, Option<Feature>, Draw); 21] = [
+const KINDS: [(usize, Option<Feature>, Draw); 23] = [
     (8, None, |it| Some(Call::Write(it.single_write()))),
     (10, None, |it| Some(Call::Commit(it.transaction()))),
     (6, None, |it| Some(Call::Read(it.read_of_keys(), None))),
@@ -65,6 +65,10 @@ const KINDS: [(usize, Option<Feature>, Draw); 21] = [
         it.has(Feature::Listings)
             .then(|| Call::DeleteMany(whole("w/m/")))
     }),
+    (3, Some(Feature::Claims), |it| {
+        Some(Call::Commit(it.change_of_claim()))
+    }),
+    (3, Some(Feature::Claims), |_| Some(Call::ListClaims)),
 ];
 
 /// The delimiters of listings, which take turns.
@@ -118,6 +122,13 @@ impl Generator {
             && self.calls.is_multiple_of(4)
         {
             keep_ttls(&mut transaction.writes);
+        }
+        if let Call::Commit(Transaction {
+            claim: claim @ None,
+            ..
+        }) = &mut call
+        {
+            *claim = self.claim_of_transaction();
         }
         match call {
             Call::Read(query, None) if self.calls.is_multiple_of(3) && may_be_stale(&query) => {
@@ -290,6 +301,10 @@ impl Generator {
             receipts: Vec::new(),
             ..first.clone()
         };
+        if first.claim.is_some() && self.choices.one_in(2) {
+            other.claim = None;
+            return Some(Call::ReuseId(other));
+        }
         let index = self.choices.below(other.writes.len());
         match (self.choices.below(6), &mut other.writes[index]) {
             (0, _) => drop(other.checks.pop()),

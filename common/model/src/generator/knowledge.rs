@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::api::{Call, Check, Id, Key, Reply, Request, Rows, Session, Snapshot, Version};
+use crate::api::{
+    Call, Check, Claim, ClaimAction, Id, Key, Reply, Request, Rows, Session, Snapshot, Version,
+};
 
 /// The facts that the clients of a run have learned. Any fact may be outdated.
 #[derive(Debug, Default)]
@@ -18,6 +20,8 @@ pub(super) struct Knowledge {
     pub(super) next: Option<Key>,
     pub(super) sessions: Vec<Session>,
     pub(super) snapshots: Vec<Snapshot>,
+    /// The claims that were last seen to exist.
+    pub(super) claims: Vec<Claim>,
     /// The requests with an id that was not acknowledged.
     pub(super) sent: Vec<Sent>,
     /// The ids that were acknowledged.
@@ -69,7 +73,13 @@ impl Knowledge {
         }
         match (&request.call, reply) {
             (_, Reply::Rows(found)) => self.note_rows(found),
-            (_, Reply::Committed(committed)) => {
+            (_, Reply::Claims(claims)) => self.claims.clone_from(claims),
+            (call, Reply::Committed(committed)) => {
+                if let Some((claim, action)) = call.transaction().and_then(|it| it.claim.clone()) {
+                    self.claims.retain(|known| *known != claim);
+                    self.claims
+                        .extend((action != ClaimAction::End).then_some(claim));
+                }
                 committed
                     .reads
                     .iter()

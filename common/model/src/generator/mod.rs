@@ -1,11 +1,12 @@
 //! Draws the calls of a run.
 //!
 //! A [`Program`] turns some features on. The [`Generator`] then draws each call from those features, and from what
-//! earlier replies have shown: versions, pages, sessions, snapshots and ids. All clients of a run share one generator,
-//! so each of them uses what the others have opened.
+//! earlier replies have shown: versions, pages, sessions, snapshots, claims and ids. All clients of a run share one
+//! generator, so each of them uses what the others have opened.
 
 mod calls;
 mod choices;
+mod claims;
 mod knowledge;
 mod probes;
 mod program;

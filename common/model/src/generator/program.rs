@@ -48,11 +48,13 @@ pub enum Feature {
     LargeValues,
     /// More keys than fit into a page or a batch.
     ManyKeys,
+    /// Claims. [`Program::draw`] leaves them to its caller, because they refuse many writes of all other features.
+    Claims,
 }
 
 impl Feature {
     /// All features.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Updates,
         Self::Expiry,
         Self::Holds,
@@ -70,6 +72,7 @@ impl Feature {
         Self::Mistakes,
         Self::LargeValues,
         Self::ManyKeys,
+        Self::Claims,
     ];
 }
 
@@ -99,6 +102,7 @@ impl Program {
         let share = *choices.pick(&[2, 3, 3, 4]);
         let is_on = |feature: &Feature| match feature {
             Feature::LargeValues | Feature::ManyKeys => choices.one_in(5),
+            Feature::Claims => false,
             _ => choices.below(5) < share,
         };
         Self {

@@ -119,7 +119,7 @@ impl Generator {
         format!("{:08x}-0000-4000-8000-{:012x}", self.run, self.serial)
     }
 
-    fn id(&mut self) -> Option<Id> {
+    pub(super) fn id(&mut self) -> Option<Id> {
         self.uses(Feature::Ids, 2).then(|| self.new_id())
     }
 

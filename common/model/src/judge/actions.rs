@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Event, Record};
 use crate::{
     api::{
-        ChangeKind, Check, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version, Write,
+        ChangeKind, Check, Claim, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version,
+        Write,
     },
     spec::{Now, Store, TtlShown, View},
 };
@@ -50,6 +51,12 @@ pub(super) enum Fact<'a> {
     DoesNotApply(&'a Write, &'a str),
     /// A session may have no room for the keys of the transaction.
     Overfills(&'a Transaction),
+    /// The claims refuse the transaction with this reason.
+    IsExcluded(&'a Transaction, &'a str),
+    /// A claim covers one of the keys.
+    CoversAny(BTreeSet<&'a Key>),
+    /// The claim exists, or does not.
+    HasClaim(&'a Claim, bool),
     /// Exactly the events before the cut have happened.
     IsAt(Cut),
     /// A fact that another call has shown.
@@ -142,6 +149,9 @@ impl Fact<'_> {
             Self::Shows(_)
             | Self::HasKey(_)
             | Self::Overfills(_)
+            | Self::IsExcluded(..)
+            | Self::CoversAny(_)
+            | Self::HasClaim(..)
             | Self::IsAt(_)
             | Self::ShownBy(..) => Vec::new(),
         }
@@ -233,6 +243,18 @@ impl Fact<'_> {
                 store.may_overfill(transaction),
                 "a session is full although it has room",
             ),
+            Self::IsExcluded(transaction, reason) => (
+                store.claim_refusals(transaction).contains(reason),
+                "a transaction is refused although the claims allow it",
+            ),
+            Self::CoversAny(keys) => (
+                keys.iter().any(|key| store.claims.cover(key)),
+                "a deletion is refused although the claims allow it",
+            ),
+            Self::HasClaim(claim, exists) => (
+                store.claims.contains(claim) == *exists,
+                "a list has the wrong claims",
+            ),
             Self::IsAt(Cut { before, after }) => (
                 before.iter().all(|event| has_happened[*event])
                     && !after.iter().any(|event| has_happened[*event]),
@@ -251,6 +273,7 @@ impl Deletion<'_> {
             change.kind == ChangeKind::Delete
                 && self.range.includes(key)
                 && store.get(key).is_some()
+                && !store.claims.cover(key)
         });
         store.replay(changes);
         let skips_no_key = self.restless.as_ref().is_none_or(|restless| {

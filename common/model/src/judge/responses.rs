@@ -1,7 +1,10 @@
 //! The rules for a reply that need no knowledge of the state.
 
 use super::{Environment, History, Record, folders::Folders};
-use crate::api::{Call, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Write};
+use crate::{
+    api::{Call, Claim, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Token, Write},
+    spec::{CLAIM_ENDED, CLAIMED},
+};
 
 /// The default limits of a listing, of a page with values, and of a deletion.
 const LIST_LIMIT: usize = 100;
@@ -26,6 +29,9 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         {
             Ok(())
         }
+        _ if environment.lacks_claims && refusal.is_none() && needs_claims(call) => {
+            Err("a cluster with an old protocol has claims")
+        }
         Reply::Failed(problem) => ensure(
             refusal.map_or_else(
                 || is_expected(call, problem),
@@ -36,8 +42,25 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         // An ended snapshot no longer has a prefix, so the server cannot check the token's rights.
         Reply::Done if refusal == Some(403) && matches!(call, Call::EndSnapshot(_)) => Ok(()),
         _ if refusal.is_some() => Err("a request that must be refused has succeeded"),
+        Reply::Claims(claims) => check_claims(claims, record.request.token),
         reply => check_success(call, reply, history),
     }
+}
+
+fn needs_claims(call: &Call) -> bool {
+    *call == Call::ListClaims || call.transaction().is_some_and(|it| it.claim.is_some())
+}
+
+fn check_claims(claims: &[Claim], token: Option<&Token>) -> Result<(), &'static str> {
+    let may_read = |claim: &Claim| token.is_none_or(|token| token.reads(&claim.prefix));
+    ensure(
+        claims.iter().all(may_read),
+        "a list has a claim that the token may not read",
+    )?;
+    ensure(
+        claims.is_sorted_by_key(|claim| &claim.prefix),
+        "a list of claims has the wrong order",
+    )
 }
 
 /// The status of a request that must be refused in every state.
@@ -117,6 +140,10 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
         Call::Read(Query::Get(..), _) => &["key_not_found"],
         // One backup runs at a time.
         Call::Read(Query::Backup, _) => &["conflict", "cluster_conflict"],
+        Call::Write(_) | Call::Commit(_) | Call::DeleteMany(_) if problem.reason == CLAIMED => {
+            &["forbidden"]
+        }
+        Call::Commit(_) if problem.reason == CLAIM_ENDED => &["forbidden"],
         Call::Write(_) if problem.code == "conflict" => {
             return matches!(
                 &*problem.reason,

@@ -165,7 +165,7 @@ impl Search<'_> {
                 state.store.sessions.begin_closing(id);
                 true
             }
-            Action::Commit(transaction, _) if transaction.writes.is_empty() => {
+            Action::Commit(transaction, _) if transaction.is_read_only() => {
                 self.take(step, None, state).is_ok()
             }
             _ => false,

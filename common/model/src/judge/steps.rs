@@ -16,10 +16,10 @@ use super::{
 };
 use crate::{
     api::{
-        Call, ChangeKind, Check, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows,
+        Call, ChangeKind, Check, Claim, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows,
         WatchStart,
     },
-    spec::{TtlShown, View},
+    spec::{CLAIM_ENDED, CLAIMED, TtlShown, View},
 };
 
 /// An action with the interval in which it has happened.
@@ -90,7 +90,7 @@ impl<'a> Splitter<'a> {
                 Some(known),
                 first,
             ),
-            Outcome::Unknown if !transaction.writes.is_empty() => {
+            Outcome::Unknown if !transaction.is_read_only() => {
                 (vec![Action::Commit(transaction, None)], None, first)
             }
             Outcome::Refused(record, problem) => {
@@ -119,6 +119,12 @@ impl<'a> Splitter<'a> {
     ) -> Result<Vec<Action<'a>>, &'static str> {
         let (transaction, environment) = (attempt.transaction, &self.history.environment);
         let observe = |fact| Action::Observe(vec![fact]);
+        if [CLAIMED, CLAIM_ENDED].contains(&&*problem.reason) {
+            return Ok(vec![observe(Fact::IsExcluded(
+                transaction,
+                &problem.reason,
+            ))]);
+        }
         if problem.reason == "session_ended" {
             let is_own = |id: &Id| transaction.sessions().any(|session| session.id == *id);
             if !problem.sessions.iter().all(is_own) {
@@ -198,6 +204,7 @@ impl<'a> Splitter<'a> {
             (Call::Read(query, None), _) => self.add_read(record, query),
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
             (Call::DeleteMany(page), _) => self.add_deletion(record, page)?,
+            (Call::ListClaims, Reply::Claims(listed)) => self.add_claims(record, listed),
             (Call::OpenSession(ttl, _), Reply::Session(id, _)) => {
                 self.add(record, Action::OpenSession(id, *ttl));
             }
@@ -242,6 +249,19 @@ impl<'a> Splitter<'a> {
             }
             (Some(_), _) => self.add(record, Action::Observe(facts)),
             (None, _) => {}
+        }
+    }
+
+    /// A list sees each claim at a moment of its own.
+    fn add_claims(&mut self, record: &'a Record, listed: &'a [Claim]) {
+        let records = self.history.records.iter();
+        let named =
+            records.filter_map(|it| Some(&it.request.call.transaction()?.claim.as_ref()?.0));
+        let token = record.request.token;
+        let readable = named.filter(|claim| token.is_none_or(|token| token.reads(&claim.prefix)));
+        for claim in readable.chain(listed).collect::<BTreeSet<_>>() {
+            let fact = Fact::HasClaim(claim, listed.contains(claim));
+            self.add(record, Action::Observe(vec![fact]));
         }
     }
 
@@ -329,6 +349,14 @@ impl<'a> Splitter<'a> {
                     restless: Some(restless),
                 };
                 self.add(record, Action::DeleteListed(deletion));
+            }
+            // A listed key may have gone before the claim came.
+            reply if reply.reason() == Some(CLAIMED) => {
+                let keys = self.history.keys().filter(|key| page.range.includes(key));
+                self.add(
+                    record,
+                    Action::Observe(vec![Fact::CoversAny(keys.collect())]),
+                );
             }
             reply if reply.is_unknown() => {
                 let deletion = Deletion {

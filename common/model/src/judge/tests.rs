@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::{Copied, Event, History, Moment, Record, Watch, judge};
 use crate::{
     api::{
-        Call, Change, ChangeKind, Check, Committed, Page, Problem, Query, Range, Read, Reply,
-        Request, Row, Rows, Session, Snapshot, Transaction, Ttl, WatchRequest, WatchStart, Write,
+        Call, Change, ChangeKind, Check, Claim, ClaimAction, Committed, Page, Problem, Query,
+        Range, Read, Reply, Request, Row, Rows, Session, Snapshot, Transaction, Ttl, WatchRequest,
+        WatchStart, Write,
     },
     spec::TOKENS,
 };
@@ -690,4 +691,71 @@ fn key_that_a_count_has_missed_stays_gone() {
             .removal(1_100, ChangeKind::Expire)
     };
     assert_tells_apart(history, None, Some("1"), "a read has a key too many");
+}
+
+fn claim() -> Claim {
+    Claim {
+        prefix: "w/a/".into(),
+        id: "0".into(),
+        purpose: "mirror".into(),
+    }
+}
+
+impl History {
+    /// Adds a transaction that only takes or ends the claim. It has no event.
+    fn change_claim(self, time: u64, action: ClaimAction, reply: Reply) -> Self {
+        let transaction = Transaction {
+            claim: Some((claim(), action)),
+            ..Transaction::default()
+        };
+        self.call(time, Call::Commit(transaction), reply)
+    }
+
+    fn take_claim(self, time: u64) -> Self {
+        self.change_claim(
+            time,
+            ClaimAction::Take,
+            Reply::Committed(Committed::default()),
+        )
+    }
+}
+
+#[test]
+fn only_its_holder_writes_under_a_claim() {
+    let history = |claim| {
+        let transaction = Transaction {
+            claim,
+            ..of(put("1"))
+        };
+        new().take_claim(0).commit(100, transaction, "1")
+    };
+    let anomaly = "a transaction commits despite Claim";
+    assert_tells_apart(history, Some((claim(), ClaimAction::Use)), None, anomaly);
+}
+
+#[test]
+fn a_take_with_an_unknown_outcome_explains_a_later_refusal() {
+    let history = |taken_at| {
+        let refusal = failure(403, "forbidden", "claimed");
+        let history = new().change_claim(taken_at, ClaimAction::Take, Reply::Lost);
+        history
+            .put(100, "1")
+            .call(200, Call::Write(of(put("2"))), refusal)
+    };
+    assert_tells_apart(history, 0, 300, "a transaction is refused although");
+}
+
+#[test]
+fn a_list_has_each_claim() {
+    let history = |listed| {
+        new()
+            .take_claim(0)
+            .call(100, Call::ListClaims, Reply::Claims(listed))
+    };
+    assert_tells_apart(
+        history,
+        vec![claim()],
+        Vec::new(),
+        "a list has the wrong claims",
+    );
 }

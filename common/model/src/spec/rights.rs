@@ -107,7 +107,9 @@ impl Token {
                 uses_keys && self.permits_transaction(transaction)
             }
             Call::DeleteMany(page) => self.updates(&page.range.prefix),
-            Call::Status(_) | Call::Abort(_) | Call::OpenSession(..) => uses_keys,
+            Call::Status(_) | Call::Abort(_) | Call::OpenSession(..) | Call::ListClaims => {
+                uses_keys
+            }
             Call::OpenSnapshot(prefix, _) => self.reads(prefix),
             Call::EndSnapshot(snapshot) => self.reads(&snapshot.prefix),
             Call::RenewSession(session) | Call::CloseSession(session) => {
@@ -133,7 +135,9 @@ impl Token {
             };
             has_right && write.session().is_none_or(|session| self.owns(session))
         };
-        transaction.checks.iter().all(may_check)
+        let claim = transaction.claim.as_ref();
+        claim.is_none_or(|(claim, _)| self.updates(&claim.prefix))
+            && transaction.checks.iter().all(may_check)
             && transaction.reads.iter().all(may_read)
             && transaction.writes.iter().all(may_write)
     }

@@ -7,8 +7,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Now, Sessions, time::Deadline};
-use crate::api::{Change, Check, Id, Key, Range, Transaction, Ttl, Update, Version, Write};
+use super::{Claims, Now, Sessions, time::Deadline};
+use crate::api::{
+    Change, Check, Claim, ClaimAction, Id, Key, Range, Transaction, Ttl, Update, Version, Write,
+};
 
 /// The state of a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -16,6 +18,8 @@ pub struct Store {
     entries: BTreeMap<Key, Entry>,
     /// The sessions.
     pub sessions: Sessions,
+    /// The claims.
+    pub claims: Claims,
     limits: SizeLimits,
 }
 
@@ -95,6 +99,8 @@ pub enum Refusal {
     SessionEnded(Id),
     /// The session would have too many keys.
     SessionFull(Id),
+    /// The claims exclude the transaction, with the reason of the error.
+    Claim(&'static str),
     /// The transaction looks at a key that has certainly expired.
     Expired(Key),
 }
@@ -110,6 +116,7 @@ pub struct Effect {
     pub deleted: Vec<usize>,
     /// The new state of the keys. A key with a new value does not have its version yet.
     entries: BTreeMap<Key, Option<Entry>>,
+    claim: Option<(Claim, ClaimAction)>,
 }
 
 impl Effect {
@@ -170,6 +177,9 @@ impl Store {
 
     /// Decides whether a transaction can commit, and what it then does. Its reads see this state.
     pub fn execute(&self, transaction: &Transaction, now: Now) -> Result<Effect, Refusal> {
+        if let Some(reason) = self.claim_refusals(transaction).first() {
+            return Err(Refusal::Claim(reason));
+        }
         if let Some(session) = transaction
             .sessions()
             .find(|session| !self.sessions.is_alive(&session.id, now))
@@ -183,7 +193,10 @@ impl Store {
         {
             return Err(Refusal::Check(index));
         }
-        let mut effect = Effect::default();
+        let mut effect = Effect {
+            claim: transaction.claim.clone(),
+            ..Effect::default()
+        };
         for (index, write) in transaction.writes.iter().enumerate() {
             self.write(write, now, &mut effect)
                 .map_err(|code| Refusal::Write(index, code))?;
@@ -247,6 +260,9 @@ impl Store {
 
     /// Carries out an effect. `version` names the new version of each key that gets a value.
     pub fn apply(&mut self, effect: Effect, mut version: impl FnMut(&Key) -> Version) {
+        if let Some((claim, action)) = effect.claim {
+            self.claims.apply(claim, action);
+        }
         for (key, entry) in effect.entries {
             let Some(mut entry) = entry else {
                 self.entries.remove(&key);

@@ -1,6 +1,6 @@
 //! Seeded walks through the world. `PROPTEST_RNG_SEED` selects others.
 
-use trandb_model::generator::Choices;
+use trandb_model::generator::{Choices, Feature};
 
 use super::world::{Tally, Walk};
 
@@ -17,18 +17,30 @@ pub(crate) fn seeded(count: u64) -> impl Iterator<Item = Choices> {
     })
 }
 
-#[test]
-fn walks_match_the_model() {
+/// Walks `count` times, and returns the cases that have occurred.
+fn walk(count: u64, features: &[Feature]) -> Tally {
     let mut tally = Tally::new();
-    for choices in seeded(500) {
-        let mut walk = Walk::new(choices, &Walk::FEATURES);
+    for choices in seeded(count) {
+        let mut walk = Walk::new(choices, features);
         (0..STEPS).for_each(|_| walk.step());
         for (case, times) in walk.finish() {
             *tally.entry(case).or_default() += times;
         }
     }
+    tally
+}
+
+#[test]
+fn walks_match_the_model() {
+    let tally = walk(500, &Walk::FEATURES);
     assert!(
         tally.len() == 11 && tally.values().all(|times| *times > 15),
         "{tally:?}"
     );
+}
+
+#[test]
+fn walks_with_claims_match_the_model() {
+    let tally = walk(100, &[&Walk::FEATURES[..], &[Feature::Claims]].concat());
+    assert!(tally["refusal by a claim"] > 15, "{tally:?}");
 }

@@ -7,12 +7,12 @@ use trandb_common::{
     predicate::{RangeCheck, RangeRead, RangeTest, ValueTest},
 };
 use trandb_engine::{
-    FailedCheck, FailedPredicate, LogTime, Mutation, Page, PartVersions, RangeResults, ShardId,
-    ValidTransaction, VersionedValue,
+    ClaimRefusal, FailedCheck, FailedPredicate, LogTime, Mutation, Page, PartVersions,
+    RangeResults, ShardId, ValidTransaction, VersionedValue,
 };
 use trandb_model::{
     api::{self, Range},
-    spec::{Effect, Now, Store, TtlShown, View},
+    spec::{CLAIM_ENDED, CLAIMED, Effect, Now, Store, TtlShown, View},
 };
 
 use super::translation::{self, KeyVersions, predicates};
@@ -215,7 +215,6 @@ impl Contents {
                         }
                     }
                 }
-                FailedPredicate::Claim(refusal) => panic!("nobody has taken a claim: {refusal:?}"),
                 FailedPredicate::Range { at, count, .. } => {
                     let check = all
                         .range_checks
@@ -233,6 +232,18 @@ impl Contents {
                         count,
                         self.versions_in(&check.range).len() as u64,
                         "the count of {check:?}"
+                    );
+                }
+                FailedPredicate::Claim(refusal) => {
+                    let transaction = translation::transaction(body, |_| KeyVersions::new());
+                    let reason = match refusal {
+                        ClaimRefusal::Ended => CLAIM_ENDED,
+                        _ => CLAIMED,
+                    };
+                    assert!(
+                        self.store.claim_refusals(&transaction).contains(&reason),
+                        "I24: {refusal:?} of {transaction:?} in {:?}",
+                        self.store
                     );
                 }
             }

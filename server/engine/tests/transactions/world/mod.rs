@@ -244,7 +244,7 @@ impl World {
             Reply::Written(version) => Ok(Some(version)),
             Reply::Updated(found) => Ok(Some(found.version)),
             Reply::Deleted => Ok(None),
-            Reply::Refused(Refusal::Inapplicable { .. }) => Err(()),
+            Reply::Refused(Refusal::Inapplicable { .. } | Refusal::Claim(_)) => Err(()),
             Reply::Locked(_) => return false,
             other => panic!("{other:?}"),
         };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use trandb_common::{
     Key, KeyRange, SessionId,
+    claim::{Claim, ClaimAction},
     predicate::{KeyCondition, Predicates, RangeCheck, RangeTest, ValueTest},
     wire::transaction::TransactionRequest,
 };
@@ -31,7 +32,7 @@ pub(crate) fn predicates(body: &ValidTransaction) -> Predicates {
         .unwrap_or_default()
 }
 
-/// The checks and writes of a body. `content` finds the keys of the page whose version a check names.
+/// The checks, writes and claim of a body. `content` finds the keys of the page whose version a check names.
 pub(crate) fn transaction(
     body: &ValidTransaction,
     content: impl Fn(&RangeCheck) -> KeyVersions,
@@ -43,10 +44,15 @@ pub(crate) fn transaction(
             check.version.map(|version| version.to_string()),
         )
     });
-    let conditions = all.conditions.iter().map(condition);
+    let conditions = all
+        .conditions
+        .iter()
+        .filter(|one| !matches!(one.test, ValueTest::Claim(..)))
+        .map(condition);
     let ranges = all
         .range_checks
         .iter()
+        .filter(|check| !check.is_implied())
         .map(|check| range_check(check, content(check)));
     let deletions = all
         .range_deletes
@@ -59,8 +65,23 @@ pub(crate) fn transaction(
     api::Transaction {
         checks: versions.chain(conditions).chain(ranges).collect(),
         writes: deletions.chain(writes).collect(),
+        claim: all.claim().map(claim),
         ..api::Transaction::default()
     }
+}
+
+fn claim((claim, action): (&Claim, ClaimAction)) -> (api::Claim, api::ClaimAction) {
+    let claim = api::Claim {
+        prefix: claim.prefix.clone(),
+        id: claim.id.to_string(),
+        purpose: claim.purpose.to_string(),
+    };
+    let action = match action {
+        ClaimAction::Take => api::ClaimAction::Take,
+        ClaimAction::End => api::ClaimAction::End,
+        _ => api::ClaimAction::Use,
+    };
+    (claim, action)
 }
 
 pub(crate) fn condition(condition: &KeyCondition) -> Check {

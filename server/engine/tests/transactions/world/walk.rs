@@ -58,13 +58,15 @@ impl Walk {
         Feature::Sessions,
     ];
 
-    /// Begins a walk with some of `features`.
+    /// Begins a walk with some of `features`. It has claims whenever they are among them.
     pub(crate) fn new(mut choices: Choices, features: &[Feature]) -> Self {
         let mut program = Program::draw(&mut choices);
         let is_plain = choices.one_in(4);
         program
             .features
             .retain(|feature| features.contains(feature) && !is_plain);
+        let claims = features.iter().filter(|it| **it == Feature::Claims);
+        program.features.extend(claims);
         // Views share the budget of the outcomes.
         let has_room = program.has(Feature::Snapshots) || choices.one_in(2);
         let budget = if has_room {
@@ -180,11 +182,12 @@ impl Walk {
     /// Starts a new transaction. Some repeat an earlier one, or reuse its id.
     fn start(&mut self) {
         let is_transfer = self.program.has(Feature::Conditions) && self.below(3) == 0;
-        let drawn = if is_transfer {
+        let mut drawn = if is_transfer {
             self.generator.transfer()
         } else {
             self.generator.transaction()
         };
+        drawn.claim = self.generator.claim_of_transaction();
         let mut transaction = Transaction {
             id: TransactionId(self.world.clients.len() as u128),
             retain_outcome: self.below(4) > 0,
@@ -220,7 +223,7 @@ impl Walk {
         }
     }
 
-    /// Tells the generator the present versions and values, and the latest page, for its checks.
+    /// Tells the generator the present versions, values and claims, and the latest page, for its checks.
     fn learn(&mut self) {
         let all = api::Range::default();
         let present = self
@@ -251,6 +254,8 @@ impl Walk {
         }]) {
             self.generator.observe(&request, &Reply::Rows(found));
         }
+        let claims = self.world.contents.store.claims.iter().cloned().collect();
+        self.generator.observe(&request, &Reply::Claims(claims));
     }
 
     fn read(&mut self) {
@@ -433,6 +438,11 @@ impl Walk {
                             "commit"
                         },
                     )
+                }
+                TransactionOutcome::Conflict { unmet, .. }
+                    if unmet.iter().any(|one| one.claim_refusal().is_some()) =>
+                {
+                    (None, "refusal by a claim")
                 }
                 TransactionOutcome::Conflict { .. } => (None, "conflict"),
                 TransactionOutcome::IdReused => {
