@@ -182,6 +182,7 @@ with_stale_nodes! {
     ranges_have_no_phantoms: of_ranges,
     snapshots_keep_their_moment: of_snapshots,
     sessions_keep_their_keys: of_sessions,
+    claims_pass_to_the_children: |seed| programs::scenario_with(seed, &[programs::Feature::Claims]),
     partitions_keep_their_snapshots: |seed| programs::with_partitions(of_snapshots(seed)),
     partitions_keep_their_sessions: |seed| programs::with_partitions(of_sessions(seed)),
 }
