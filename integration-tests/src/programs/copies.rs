@@ -2,34 +2,33 @@
 
 use std::{
     future::pending,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
 use fastrand::Rng;
 use futures_util::future::{join, select};
 use tokio::{sync::watch, time::sleep};
-use trandb_archive::{Archive, Choice, Follower, Mirror, Place, Progress, Time, promote, restore};
+use trandb_archive::{
+    Archive, Choice, Error, Follower, Mirror, Place, Progress, Time, promote, restore,
+};
 use trandb_client::Client;
 use trandb_database::clock::wall_clock;
 use trandb_model::{
-    api::{Call, PREFIX, Page, Query, Range, Reply, Request},
-    judge::Copied,
+    api::PREFIX,
+    judge::{Copied, Moment},
 };
 
-use super::{timeline::Timeline, transport::LossyTransport};
-use crate::{
-    counts::Tally,
-    faults::network::{Backend, Upload},
-    runner::service::{InProcessBackend, empty_server},
+use super::{
+    target::{self, Outcome},
+    timeline::Timeline,
 };
+use crate::counts::Tally;
 
 /// The tallies of the copies that were judged.
 pub const RESTORED: &str = "a restored backup";
 /// See [`RESTORED`].
 pub const PROMOTED: &str = "a promoted mirror";
-
-const TARGET: &str = "http://target";
 
 /// The longest life of a follower or a mirror, in milliseconds.
 const LIFE_MS_MAX: u64 = 8_000;
@@ -89,32 +88,42 @@ impl Copies<'_> {
         let Some(saved_at) = *saved_at() else {
             return Ok(None);
         };
-        let target = Target::new(&mut rng);
-        let restored =
-            async { restore(&target.client, &mut archive().find(Choice::Last)?, false).await };
-        restored
-            .await
-            .map_err(|error| format!("a saved moment cannot be restored: {error}"))?;
-        self.read(RESTORED, &target, saved_at).await.map(Some)
+        let began = self.timeline.now();
+        let restoring = async |target: Client| {
+            let try_restore =
+                async |resumes| restore(&target, &mut archive().find(Choice::Last)?, resumes).await;
+            repeat_after_restarts(try_restore).await
+        };
+        let outcome = target::run(restoring, (self.timeline, self.tally), rng).await?;
+        match &outcome.result {
+            Ok(()) => self
+                .whole_copy(RESTORED, outcome, began, saved_at)
+                .map(Some),
+            // The foreign writer has come first.
+            Err(_) if outcome.foreign.is_some() => Ok(None),
+            Err(error) => Err(format!("a saved moment cannot be restored: {error}")),
+        }
     }
 
     async fn mirror(&self, mut rng: Rng) -> Result<Option<Copied>, String> {
-        let target = Target::new(&mut rng);
-        let mirror = async || {
-            let mirror = Mirror::new(
-                self.source.clone(),
-                target.client.clone(),
-                PREFIX.to_owned(),
-                None,
-            );
-            // A mirror that refuses to go on must still hold a whole state.
-            let _ = mirror.run(&|_| {}, pending()).await;
+        let of_target = rng.fork();
+        let mirroring = async |target: Client| {
+            let mirror = async || {
+                let mirror =
+                    Mirror::new(self.source.clone(), target.clone(), PREFIX.to_owned(), None);
+                // A mirror that refuses to go on must still hold a whole state.
+                let _ = mirror.run(&|_| {}, pending()).await;
+            };
+            self.supervise(mirror, &mut rng).await;
+            let began = self.timeline.now();
+            let promoted = repeat_after_restarts(async |_| promote(&target, false).await).await;
+            promoted.is_ok().then_some(began)
         };
-        self.supervise(mirror, &mut rng).await;
-        if promote(&target.client, false).await.is_err() {
-            return Ok(None);
-        }
-        self.read(PROMOTED, &target, Duration::ZERO).await.map(Some)
+        let outcome = target::run(mirroring, (self.timeline, self.tally), of_target).await?;
+        let promoted_at = outcome.result;
+        promoted_at
+            .map(|began| self.whole_copy(PROMOTED, outcome, began, Duration::ZERO))
+            .transpose()
     }
 
     /// Runs one to four processes of a tool, one after another.
@@ -131,62 +140,39 @@ impl Copies<'_> {
         select(Box::pin(end), Box::pin(processes)).await;
     }
 
-    async fn read(
+    /// The copy that a target holds after its promotion or restore. That step has begun at `last_step`, and only it may
+    /// let a foreign write in.
+    fn whole_copy<T>(
         &self,
         name: &'static str,
-        target: &Target,
+        outcome: Outcome<T>,
+        last_step: Moment,
         current_at: Duration,
     ) -> Result<Copied, String> {
-        let page = Page {
-            range: Range::prefix(PREFIX),
-            limit: Some(10_000),
-            is_reverse: false,
-        };
-        let mut copy = Copied {
-            name,
-            complete_until: current_at.saturating_sub(LAG_MAX) * u32::from(self.is_calm),
-            rows: Vec::new(),
-        };
-        let mut next = Some(page);
-        while let Some(mut page) = next.take() {
-            let request = Request {
-                call: Call::Read(Query::Page(page.clone()), None),
-                token: None,
-            };
-            let endpoint = TARGET.parse().expect("a legal endpoint");
-            let response = target
-                .server
-                .deliver(&endpoint, request.to_http(), Upload::Whole)
-                .await;
-            match response.map_or(Reply::Lost, |response| request.call.decode(&response)) {
-                Reply::Rows(found) => {
-                    copy.rows.extend(found.rows);
-                    page.range.after = found.next;
-                    next = page.range.after.is_some().then_some(page);
-                }
-                other => return Err(format!("{name} cannot be read: {other:?}")),
-            }
+        if outcome.is_claimed {
+            return Err(format!("{name} has kept its claim"));
         }
         self.tally.count(name);
-        Ok(copy)
+        let foreign = outcome.foreign.filter(|(_, written)| last_step < *written);
+        Ok(Copied {
+            name,
+            complete_until: current_at.saturating_sub(LAG_MAX) * u32::from(self.is_calm),
+            rows: outcome.rows,
+            foreign_key: foreign.map(|(key, _)| key),
+        })
     }
 }
 
-/// An empty single server.
-struct Target {
-    server: Arc<InProcessBackend>,
-    client: Client,
-}
-
-impl Target {
-    fn new(rng: &mut Rng) -> Self {
-        let server = Arc::new(empty_server(rng.u16(1..=2), rng.u64(1..1 << 62)));
-        let transport = LossyTransport::new(Arc::clone(&server), rng.fork(), 0, Tally::default());
-        let builder = Client::builder().endpoint(TARGET).jitter_seed(rng.u64(..));
-        let client = builder
-            .transport(transport)
-            .build()
-            .expect("legal settings");
-        Self { server, client }
+/// Runs a command again after an error, once for each restart that a target may have. Its argument tells a repeat.
+async fn repeat_after_restarts<T>(
+    command: impl AsyncFn(bool) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut result = command(false).await;
+    for _ in 0..target::RESTARTS_MAX {
+        if result.is_err() {
+            sleep(RESTART_PAUSE).await;
+            result = command(true).await;
+        }
     }
+    result
 }

@@ -2,6 +2,7 @@
 //!
 //! A program runs beside the scripted clients of a [`Scenario`], in every runner and under its faults. `driver` sends
 //! the calls, `watchers` follows the watches with the client library, and `copies` runs a continuous backup and a mirror.
+//! The `target` of a mirror or a restore restarts, and has a foreign writer.
 //!
 //! A [deployment](crate::scenario::Deployment) runs one program after another, beside a `ledger`. An operation that may
 //! lose writes cuts the present program off. The next one begins with no keys and no claims, and is judged as strictly
@@ -11,6 +12,7 @@ mod copies;
 mod driver;
 mod environment;
 mod ledger;
+mod target;
 mod timeline;
 mod transport;
 mod watchers;
@@ -30,9 +32,12 @@ use trandb_model::{
 use trandb_security::{AccessControl, Tokens};
 use trandb_server::http::Layers;
 
-pub use self::copies::{PROMOTED, RESTORED};
 use self::driver::Driver;
 pub(crate) use self::ledger::Ledger;
+pub use self::{
+    copies::{PROMOTED, RESTORED},
+    target::{FOREIGN_WRITE_REFUSED, TARGET_RESTARTED},
+};
 use crate::{
     counts::Tally,
     faults::{network::Backend, outage::Outage, restarts::Restarts, shards::ShardFaults},

@@ -10,10 +10,10 @@ pub mod budgets;
 mod instrumentation;
 pub mod real_cluster;
 mod run;
-pub(crate) mod service;
+mod service;
 pub mod simulated;
 pub mod simulated_cluster;
-mod single_server;
+pub(crate) mod single_server;
 pub mod sockets;
 mod wall_clock;
 

@@ -1,6 +1,6 @@
 //! The settings of the service, and a backend that calls it without a socket.
 
-use std::{num::NonZeroU16, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response, header::AUTHORIZATION};
@@ -9,11 +9,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody}
 use tokio::time::sleep;
 use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_common::wire::Limits;
-use trandb_database::{
-    Database, clock::wall_clock, shards::BoxedShards, transactions::TransactionContext,
-};
-use trandb_engine::Layout;
-use trandb_local::{LocalShards, MemoryBudget};
+use trandb_database::shards::BoxedShards;
 use trandb_model::spec::ADMIN;
 use trandb_server::{
     App,
@@ -33,20 +29,10 @@ pub(super) fn http_settings(setup: &Setup) -> Settings {
     }
 }
 
-/// Creates a single server in memory, without faults and without maintenance.
-pub(crate) fn empty_server(shards: u16, epoch: u64) -> InProcessBackend {
-    let setup = Setup::unlimited(shards, epoch);
-    let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
-    let layout = Layout::from(NonZeroU16::new(shards).expect("some shards"));
-    let shards = BoxedShards::new(LocalShards::new(layout, epoch, memory));
-    let database = Database::new(shards, TransactionContext::new(epoch, wall_clock()));
-    InProcessBackend(App::new(database, http_settings(&setup)))
-}
-
 /// A service as a backend. Dropping a request drops its handler, as hyper does when a client
 /// disconnects.
 #[derive(Debug)]
-pub(crate) struct InProcessBackend(pub(super) App<BoxedShards>);
+pub(super) struct InProcessBackend(pub(super) App<BoxedShards>);
 
 impl Backend for InProcessBackend {
     async fn open(

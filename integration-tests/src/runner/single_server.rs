@@ -1,6 +1,6 @@
 //! The single server of a scenario: its processes, with faults at their shards, and its disk if it restarts.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -76,11 +76,35 @@ pub(super) struct SingleServer<'a> {
 
 /// The clients' access to the currently running process.
 #[derive(Clone, Default)]
-pub(super) struct Port {
+pub(crate) struct Port {
     /// The service and its observer. `None` while the server is down.
     app: watch::Sender<Option<[App<BoxedShards>; 2]>>,
     /// The number of requests so far. `u64::MAX` after the last one.
     requests: watch::Sender<u64>,
+}
+
+/// Runs the server of `scenario` with its restarts, until `clients` has ended. Returns its result, and whether the
+/// server has restarted.
+pub(crate) async fn serve<T>(
+    scenario: &Scenario,
+    clients: impl AsyncFnOnce(Port) -> T,
+) -> (T, bool) {
+    let instrumentation = Instrumentation::start();
+    let mut server = SingleServer::start(scenario, &instrumentation, &BoxedShards::new);
+    server.start_maintenance();
+    let port = server.port();
+    let restarting = async {
+        server.restart_as_planned().await;
+        pending().await
+    };
+    let result = tokio::select! {
+        biased;
+        result = clients(port) => result,
+        never = restarting => never,
+    };
+    let faults = instrumentation.tally.counts();
+    let has_stopped = |restarts: &Restarts| faults.contains_key(restarts.stop.name());
+    (result, scenario.restarts.as_ref().is_some_and(has_stopped))
 }
 
 impl<'a> SingleServer<'a> {

@@ -30,6 +30,7 @@ fn find_state<'a>(copy: &'a Copied, history: &'a History) -> Result<(), &'a Key>
             .keys()
             .for_each(|key| events_of.entry(key).or_default().push(index));
     }
+    events_of.retain(|key, _| copy.foreign_key.as_ref() != Some(key));
     let rows: BTreeMap<_, _> = copy.rows.iter().map(|row| (&row.key, row)).collect();
     let is_owed = |event| {
         cause(event, history).is_some_and(|(it, _)| it.completed.time < copy.complete_until)

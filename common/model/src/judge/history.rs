@@ -147,6 +147,8 @@ pub struct Copied {
     pub complete_until: Duration,
     /// The keys, with their values and times to live.
     pub rows: Vec<Row>,
+    /// A key that a client has written after the copy was complete. It is not compared.
+    pub foreign_key: Option<Key>,
 }
 
 /// Everything that the clients of a run have seen. The keys of the run had no values at its beginning.

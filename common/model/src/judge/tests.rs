@@ -191,6 +191,7 @@ fn copy_is_one_state_with_all_owed_writes() {
         let mut history = new().put(0, "1").put(100, "2");
         let (name, complete_until) = ("the copy", Duration::from_millis(until_ms));
         history.copies.push(Copied {
+            foreign_key: None,
             name,
             complete_until,
             rows,
