@@ -17,8 +17,8 @@ use trandb_integration_tests::{
     faults::restarts::Restarts,
     in_process::InProcessServer,
     programs::{
-        Feature, PROMOTED, RESTORED, UNJUDGED, on_single_server, scenario, scenario_with,
-        with_outage, with_partitions,
+        FOREIGN_WRITE_REFUSED, Feature, PROMOTED, RESTORED, TARGET_RESTARTED, UNJUDGED,
+        on_single_server, scenario, scenario_with, with_outage, with_partitions,
     },
     raw_http::Request,
     runner::{RunEnd, budgets::OUTCOMES_FULL, run_simulated, run_simulated_on},
@@ -101,6 +101,22 @@ fn sessions() {
     );
 }
 
+/// Claims beside all kinds of writes, and beside the deletions that pass them.
+#[test]
+fn claims() {
+    assert_legal(
+        "programs::claims",
+        &[
+            Feature::Claims,
+            Feature::Ranges,
+            Feature::Listings,
+            Feature::Expiry,
+            Feature::Sessions,
+            Feature::Ids,
+        ],
+    );
+}
+
 /// Requests within partitions beside those across them.
 #[test]
 fn partitions() {
@@ -172,6 +188,8 @@ fn assert_covers_everything(counts: &Counts) {
             "session_full",
             "session_required",
             "outcomes_full",
+            "claimed",
+            "claim_ended",
         ]
         .map(coverage::error),
     );
@@ -192,6 +210,8 @@ fn assert_covers_everything(counts: &Counts) {
         "shard response lost",
         RESTORED,
         PROMOTED,
+        FOREIGN_WRITE_REFUSED,
+        TARGET_RESTARTED,
         "server crashed",
         "server stopped",
         "shard down",

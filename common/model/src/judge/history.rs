@@ -36,6 +36,8 @@ pub struct Environment {
     pub has_small_budgets: bool,
     /// Whether a cluster may have a protocol in which outcomes keep no reasons, and responses have no receipts.
     pub has_old_protocol: bool,
+    /// Whether a cluster stays at a protocol without claims.
+    pub lacks_claims: bool,
     /// Whether results may be too large to be retained.
     pub has_large_results: bool,
     /// Whether even small results may be too large to be retained.
@@ -145,6 +147,8 @@ pub struct Copied {
     pub complete_until: Duration,
     /// The keys, with their values and times to live.
     pub rows: Vec<Row>,
+    /// A key that a client has written after the copy was complete. It is not compared.
+    pub foreign_key: Option<Key>,
 }
 
 /// Everything that the clients of a run have seen. The keys of the run had no values at its beginning.
