@@ -11,6 +11,7 @@ use crate::{
     commands::{
         backup, bank,
         certs::Certs,
+        claim,
         cluster::{self, replicas, reshard, shrink},
         completions, doctor, export, import, keys, lock, mirror, ranges, session, shell,
         slow::Slow,
@@ -167,6 +168,9 @@ pub(crate) enum Command {
     /// Clients may read the mirror. They must not write the mirrored keys until you run `trandb mirror promote`.
     #[command(after_help = mirror::AFTER_HELP)]
     Mirror(mirror::Mirror),
+    /// List or end the claims by which mirrors and restores keep other writers away
+    #[command(subcommand, after_help = claim::AFTER_HELP)]
+    Claim(claim::ClaimCommand),
     /// Check, read and write many keys in one transaction
     ///
     /// Prints the new versions and the values read.
@@ -222,7 +226,7 @@ impl Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Cluster {
-    /// Print the members, the Raft groups and any problems
+    /// Print the members, the Raft groups, the claims and any problems
     ///
     /// Each shard is one Raft group. One more group, `members`, stores the cluster's configuration. The status is the
     /// view of the responding node. Only a group's leader knows the lag of its followers.

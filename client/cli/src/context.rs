@@ -23,18 +23,31 @@ pub(crate) struct Context {
 impl Context {
     /// Creates the context without connecting. Must be called within the runtime.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
-        let retries = RetryPolicy::default().max_retries(global.retries);
-        let mut builder = Client::builder().timeout(global.timeout).retries(retries);
-        for endpoint in &global.endpoint {
-            builder = builder.endpoint(endpoint.to_string());
-        }
         let credentials = global.credentials.load()?;
         Ok(Self {
-            client: credentials.apply(builder).build()?,
+            client: build_client(global, &credentials, global.retries)?,
             credentials,
             json: global.json,
         })
     }
+
+    /// Returns a client that tries each endpoint only once, for a request that is not worth a wait.
+    pub(crate) fn client_without_retries(&self, global: &Global) -> Result<Client, Failure> {
+        build_client(global, &self.credentials, 0)
+    }
+}
+
+fn build_client(
+    global: &Global,
+    credentials: &Credentials,
+    retries: u32,
+) -> Result<Client, Failure> {
+    let retries = RetryPolicy::default().max_retries(retries);
+    let mut builder = Client::builder().timeout(global.timeout).retries(retries);
+    for endpoint in &global.endpoint {
+        builder = builder.endpoint(endpoint.to_string());
+    }
+    Ok(credentials.apply(builder).build()?)
 }
 
 /// A context that is created on first use, since some commands create the files that the credentials name.

@@ -29,7 +29,7 @@ use clap::CommandFactory as _;
 use crate::{
     args::{Arguments, Cluster, Command},
     commands::{
-        backup, bank, certs,
+        backup, bank, certs, claim,
         cluster::{self, replicas, reshard, shrink},
         completions, doctor, export, import, keys, lock, mirror, ranges, server, session, shell,
         slow, snapshot, token, txn, updates, verify, watch,
@@ -104,9 +104,10 @@ async fn dispatch(
         Command::Backup(options) => backup::run(global, &options).await,
         Command::Restore(options) => backup::restore(context.get()?, &options).await,
         Command::Mirror(options) => mirror::run(context.get()?, global, &options).await,
+        Command::Claim(command) => claim::run(context.get()?, command).await,
         Command::Txn(options) => txn::txn(context.get()?, &options).await,
         Command::Bank(options) => bank::bank(context.get()?, &options).await,
-        Command::Cluster(Cluster::Status) => cluster::status(context.get()?).await,
+        Command::Cluster(Cluster::Status) => cluster::status(context.get()?, global).await,
         Command::Cluster(Cluster::Members) => cluster::members(context.get()?).await,
         Command::Cluster(Cluster::Remove(remove)) => cluster::remove(context.get()?, &remove).await,
         Command::Cluster(Cluster::Shrink(to)) => shrink::shrink(context.get()?, global, &to).await,

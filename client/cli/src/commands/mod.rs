@@ -4,6 +4,7 @@ pub(super) mod backup;
 pub(super) mod bank;
 pub(super) mod certs;
 mod child;
+pub(super) mod claim;
 pub(super) mod cluster;
 pub(super) mod completions;
 pub(super) mod doctor;

@@ -89,7 +89,8 @@ async fn list(context: &Context) -> Result<(), Failure> {
     })
 }
 
-fn repeatable(error: Error) -> Failure {
+/// Converts the error of a request that may safely be sent twice.
+pub(super) fn repeatable(error: Error) -> Failure {
     let failure = Failure::from(error);
     match failure.exit {
         Exit::OutcomeUnknown => failure.with_hint("repeat the command: that is harmless"),

@@ -13,7 +13,7 @@ use trandb_common::{ErrorCode, Problem};
 use wiremock::ResponseTemplate;
 
 use crate::{
-    fake::Fake,
+    fake::{Fake, refusal},
     run::{Ran, command_at, json_of, trandb_at, trandb_fed},
 };
 
@@ -176,14 +176,6 @@ fn lost_snapshot_keeps_the_old_file_and_is_closed() {
         fake.requests().last(),
         Some(&format!("DELETE /snapshots/{id} "))
     );
-}
-
-fn refusal(code: ErrorCode, reason: &str) -> ResponseTemplate {
-    let problem = Problem::new(code, "as told");
-    let mut body = serde_json::to_value(&problem).expect("JSON");
-    body["reason"] = reason.into();
-    ResponseTemplate::new(problem.status)
-        .set_body_raw(body.to_string(), trandb_common::PROBLEM_CONTENT_TYPE)
 }
 
 #[test]

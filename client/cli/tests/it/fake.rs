@@ -434,6 +434,15 @@ pub(crate) fn answer_with(problem: &Problem) -> ResponseTemplate {
     )
 }
 
+/// An error response with a `reason`.
+pub(crate) fn refusal(code: ErrorCode, reason: &str) -> ResponseTemplate {
+    let problem = Problem::new(code, "as told");
+    let mut body = serde_json::to_value(&problem).expect("JSON");
+    body["reason"] = reason.into();
+    ResponseTemplate::new(problem.status)
+        .set_body_raw(body.to_string(), trandb_common::PROBLEM_CONTENT_TYPE)
+}
+
 /// The URL of a server that closes each connection without a response.
 pub(crate) fn server_that_hangs_up() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -3,6 +3,7 @@
 
 mod backup;
 mod bank;
+mod claims;
 mod cluster;
 mod doctor;
 mod exit_codes;

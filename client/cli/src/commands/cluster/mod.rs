@@ -10,15 +10,23 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use comfy_table::{CellAlignment, Table, presets};
-use trandb_client::cluster::{
-    ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
+use serde::Serialize;
+use trandb_client::{
+    claim::Claim,
+    cluster::{
+        ClusterOverview, ClusterStatus, GroupStatus, MemberState, MemberStatus, ReplicaRole,
+    },
 };
 
+use super::claim;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
     io::{escape, output::Output, print::as_json},
+    options::global::Global,
 };
+
+const RUNS_ALONE: &str = "The server runs alone: it belongs to no cluster.\n";
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
@@ -68,20 +76,23 @@ pub(crate) struct Recover {
     allow_empty: Vec<u16>,
 }
 
-/// Prints members, groups and problems. The exit code is 5 unless the responding node is ready, all
+/// The JSON form of the status.
+#[derive(Serialize)]
+struct Status<'a> {
+    #[serde(flatten)]
+    overview: &'a ClusterOverview,
+    /// `None` if the claims could not be listed.
+    claims: Option<&'a [Claim]>,
+}
+
+/// Prints members, groups, claims and problems. The exit code is 5 unless the responding node is ready, all
 /// members are up, and no node has a problem.
-pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
+pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Failure> {
     let overview = context.client.probe_cluster().await?;
     let status = &overview.report.status;
-    show(context, &overview, |overview| {
-        format!(
-            "{}\n\n{}\n{}{}",
-            summary(overview),
-            members_table(overview),
-            groups_table(overview),
-            problems(overview)
-        )
-    })?;
+    // The claims need all shards, and the status is most urgent while a shard is down.
+    let claims = claim::list_for_report(&context.client_without_retries(global)?).await;
+    print_status(context, &overview, &claims)?;
     if let Some(problem) = overview.problems.first() {
         let what = escape::message(&format!("{}: {}", problem.member, problem.detail));
         return Err(Failure::new(Exit::RetryLater, what));
@@ -107,6 +118,36 @@ pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
     } else {
         Ok(())
     }
+}
+
+fn print_status(
+    context: &Context,
+    overview: &ClusterOverview,
+    claims: &Result<Vec<Claim>, Failure>,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        let claims = claims.as_deref().ok();
+        output.write(&as_json(&Status { overview, claims })?)?;
+        return output.finish();
+    }
+    let claims = paragraph(&match claims {
+        Ok(claims) => claims.iter().map(claim::describe).collect(),
+        Err(failure) => vec![format!("the claims are unknown: {}", failure.summary())],
+    });
+    let text = if overview.report.status.clustered {
+        format!(
+            "{}\n\n{}\n{}{claims}{}",
+            summary(overview),
+            members_table(overview),
+            groups_table(overview),
+            problems(overview)
+        )
+    } else {
+        format!("{RUNS_ALONE}{claims}")
+    };
+    output.write(text.as_bytes())?;
+    output.finish()
 }
 
 /// The number of replicas of a shard.
@@ -142,20 +183,19 @@ pub(crate) fn is_up(member: &MemberStatus) -> bool {
 pub(crate) async fn members(context: &Context) -> Result<(), Failure> {
     let overview = context.client.cluster_overview().await?;
     let status = &overview.report.status;
+    let mut output = Output::stdout();
     if context.json {
-        let mut output = Output::stdout();
         for member in &status.members {
             output.write(&as_json(member)?)?;
         }
-        return output.finish();
+    } else if !status.clustered {
+        output.write(RUNS_ALONE.as_bytes())?;
+    } else if status.members.is_empty() {
+        output.write((summary(&overview) + "\n").as_bytes())?;
+    } else {
+        output.write(members_table(&overview).as_bytes())?;
     }
-    show(context, &overview, |overview| {
-        if status.members.is_empty() {
-            summary(overview) + "\n"
-        } else {
-            members_table(overview)
-        }
-    })
+    output.finish()
 }
 
 /// Removes a member. Requires `--yes` if fewer copies of the data would remain.
@@ -266,7 +306,7 @@ pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), 
 }
 
 /// Prints `rows` as a table, or as one line of JSON each. The columns `numbers` are aligned to the right.
-pub(crate) fn print_rows<T: serde::Serialize, const N: usize>(
+pub(crate) fn print_rows<T: Serialize, const N: usize>(
     context: &Context,
     head: [&str; N],
     numbers: &[usize],
@@ -290,22 +330,6 @@ pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {
         output.write(&as_json(&serde_json::json!({ "done": true }))?)?;
     } else {
         output.write(format!("{text}\n").as_bytes())?;
-    }
-    output.finish()
-}
-
-fn show(
-    context: &Context,
-    overview: &ClusterOverview,
-    text: impl Fn(&ClusterOverview) -> String,
-) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(overview)?)?;
-    } else if overview.report.status.clustered {
-        output.write(text(overview).as_bytes())?;
-    } else {
-        output.write(b"The server runs alone: it belongs to no cluster.\n")?;
     }
     output.finish()
 }
@@ -374,7 +398,12 @@ fn summary(overview: &ClusterOverview) -> String {
 fn problems(overview: &ClusterOverview) -> String {
     let problems = overview.problems.iter();
     let lines = problems.map(|it| format!("{}: {}. {}", it.member, it.detail, it.remedy));
-    let lines: Vec<_> = lines.map(|line| escape::message(&line)).collect();
+    paragraph(&lines.collect::<Vec<_>>())
+}
+
+/// Formats `lines` after an empty line. Returns the empty string without lines.
+fn paragraph(lines: &[String]) -> String {
+    let lines: Vec<_> = lines.iter().map(|line| escape::message(line)).collect();
     if lines.is_empty() {
         return String::new();
     }

@@ -29,8 +29,11 @@ pub(super) fn pack(survey: &Survey, report: &Report) -> io::Result<Vec<u8>> {
         header.set_mtime(survey.time_ms / 1000);
         archive.append_data(&mut header, format!("trandb-doctor/{name}"), bytes)
     };
+    // The prefix of a claim is a part of its keys.
+    let mut report = report.clone();
+    report.claims.clear();
     add("findings.txt", report.to_string().as_bytes())?;
-    add("findings.json", &to_vec_pretty(report)?)?;
+    add("findings.json", &to_vec_pretty(&report)?)?;
     for (number, node) in (1..).zip(&survey.nodes) {
         // The name comes from a server, and must not become a path.
         let name = node.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");

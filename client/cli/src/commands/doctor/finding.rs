@@ -3,8 +3,10 @@
 use std::fmt;
 
 use serde::Serialize;
+use trandb_client::claim::Claim;
 
-use crate::io::escape;
+use super::backups::LastBackup;
+use crate::{commands::claim, io::escape};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -42,7 +44,7 @@ impl Check {
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Finding {
     #[serde(flatten)]
     pub(super) check: Check,
@@ -51,13 +53,20 @@ pub(super) struct Finding {
     detail: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Report {
     /// The nodes that have responded.
     examined: Vec<String>,
     /// The patterns of the partitions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) partitions: Vec<String>,
+    /// The claims that the token may see.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) claims: Vec<Claim>,
+    pub(super) last_backup: Option<LastBackup>,
+    /// The things that could not be read, each with the cause.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unchecked: Vec<String>,
     /// Problems precede warnings.
     pub(super) findings: Vec<Finding>,
 }
@@ -67,6 +76,9 @@ impl Report {
         Self {
             examined,
             partitions: Vec::new(),
+            claims: Vec::new(),
+            last_backup: None,
+            unchecked: Vec::new(),
             findings: Vec::new(),
         }
     }
@@ -127,6 +139,16 @@ impl fmt::Display for Report {
                 "partitions: {}",
                 escape::message(&self.partitions.join(" "))
             )?;
+        }
+        for claim in &self.claims {
+            writeln!(f, "{}", claim::describe(claim))?;
+        }
+        for unchecked in &self.unchecked {
+            writeln!(f, "not checked: {}", escape::message(unchecked))?;
+        }
+        match &self.last_backup {
+            Some(last) => writeln!(f, "last backup: {}", escape::message(&last.to_string()))?,
+            None => writeln!(f, "last backup: none that an examined node knows of")?,
         }
         writeln!(
             f,

@@ -1,9 +1,10 @@
 //! `trandb doctor`: finds faults and unwise settings, each with its remedy.
 //!
-//! `survey` asks every node. `health` and `settings` are pure checks of the responses.
+//! `survey` asks every node. `health`, `backups` and `settings` are pure checks of the responses.
 //!
 //! Tests: `tests.rs`, `tests/it/doctor.rs`, and `just monitoring-test` with real servers.
 
+mod backups;
 mod bundle;
 mod finding;
 mod health;
@@ -67,6 +68,7 @@ pub(crate) async fn doctor(global: &Global, options: &Options) -> Result<(), Fai
 fn examine(survey: &Survey) -> Report {
     let mut report = Report::new(survey.nodes.iter().map(|node| node.name.clone()).collect());
     health::check(survey, &mut report);
+    backups::check(survey, &mut report);
     settings::check(survey, &mut report);
     report
 }

@@ -6,8 +6,10 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use trandb_backup::RESTORE_KEY;
 use trandb_client::{
     Client, Endpoint, RetryPolicy,
+    claim::Claim,
     cluster::{ClusterStatus, MemberStatus, NodeProblem},
     diagnostics::Diagnostics,
     slow::SlowRequests,
@@ -15,7 +17,7 @@ use trandb_client::{
 
 use super::metrics::Metrics;
 use crate::{
-    commands::cluster::unreached_target,
+    commands::{claim, cluster::unreached_target},
     failure::{Exit, Failure},
     options::{credentials::Credentials, global::Global},
 };
@@ -34,6 +36,10 @@ pub(super) struct Survey {
     pub(super) nodes: Vec<Node>,
     /// The other members, each with the cause.
     pub(super) unreached: Vec<(MemberStatus, String)>,
+    /// Fails while a shard is down, and for a token without a right to any key.
+    pub(super) claims: Result<Vec<Claim>, String>,
+    /// Whether the record of an unfinished restore exists. Fails if the token may not read it.
+    pub(super) has_restore_key: Result<bool, String>,
 }
 
 /// The responses of one node.
@@ -90,8 +96,15 @@ impl Survey {
         let requests = remaining
             .iter()
             .map(|member| ask_member(global, credentials, endpoint, member));
+        // A shard that is down should not delay the report.
+        let client = build_client(global, credentials, endpoint, 0)?;
+        let (responses, claims, restore_record) = tokio::join!(
+            join_all(requests),
+            claim::list_for_report(&client),
+            client.get(RESTORE_KEY),
+        );
         let mut unreached = Vec::new();
-        for (&member, response) in remaining.iter().zip(join_all(requests).await) {
+        for (&member, response) in remaining.iter().zip(responses) {
             match response {
                 Ok(node) => nodes.push(node),
                 Err(cause) => unreached.push((member.clone(), cause)),
@@ -103,6 +116,10 @@ impl Survey {
             cluster,
             nodes,
             unreached,
+            claims: claims.map_err(|failure| failure.summary()),
+            has_restore_key: restore_record
+                .map(|record| record.is_some())
+                .map_err(|error| error.to_string()),
         })
     }
 
@@ -111,6 +128,20 @@ impl Survey {
         let nodes = self.nodes.iter();
         nodes.filter_map(|node| Some((node, node.diagnostics.as_ref().ok()?)))
     }
+}
+
+/// Returns a client of one endpoint.
+fn build_client(
+    global: &Global,
+    credentials: &Credentials,
+    endpoint: &Endpoint,
+    retries: u32,
+) -> Result<Client, Failure> {
+    let builder = Client::builder()
+        .endpoint(endpoint.to_string())
+        .timeout(global.timeout)
+        .retries(RetryPolicy::default().max_retries(retries));
+    Ok(credentials.apply(builder).build()?)
 }
 
 /// Asks a member at its advertised address, with the scheme of `first`.
@@ -142,12 +173,7 @@ impl Node {
         endpoint: &Endpoint,
     ) -> Result<Self, Failure> {
         // A dead node should not delay the report.
-        let retries = RetryPolicy::default().max_retries(global.retries.min(1));
-        let builder = Client::builder()
-            .endpoint(endpoint.to_string())
-            .timeout(global.timeout)
-            .retries(retries);
-        let client = credentials.apply(builder).build()?;
+        let client = build_client(global, credentials, endpoint, global.retries.min(1))?;
         let overview = client.cluster_overview().await?;
         let is_resharding = unreached_target(&overview).is_some();
         let cluster = overview.report.status;

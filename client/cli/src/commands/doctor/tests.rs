@@ -2,6 +2,7 @@
 
 use serde_json::{from_value, json};
 use trandb_client::{
+    claim::{Claim, ClaimPurpose},
     cluster::{ClusterStatus, MemberState, NodeProblem, ReplicaRole},
     diagnostics::{Diagnostics, InDoubtTransaction, LogLine},
     slow::{SlowRequest, SlowRequests},
@@ -69,6 +70,8 @@ fn healthy() -> Survey {
         cluster: view(1),
         nodes: (1..=3).map(node).collect(),
         unreached: Vec::new(),
+        claims: Ok(Vec::new()),
+        has_restore_key: Ok(false),
     }
 }
 
@@ -92,6 +95,10 @@ fn first(survey: &mut Survey) -> &mut Diagnostics {
 
 fn set(survey: &mut Survey, flag: &str, value: &str) {
     first(survey).settings.insert(flag.into(), value.into());
+}
+
+fn claim(prefix: &str, purpose: ClaimPurpose) -> Claim {
+    Claim::new(0xab.into(), prefix, purpose)
 }
 
 fn lose_last_node(survey: &mut Survey, state: MemberState) {
@@ -376,6 +383,7 @@ fn bundle_has_each_node_and_no_key() {
         slow.requests.push(request);
     }
     survey.nodes[2].slow = Some(slow);
+    survey.claims = Ok(vec![claim("private/", ClaimPurpose::Restore)]);
 
     let bytes = bundle::pack(&survey, &examine(&survey)).expect("a bundle");
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(&bytes[..]));
@@ -444,4 +452,101 @@ fn shard_far_above_the_others_is_reported() {
             survey.nodes[0].shard_bytes = mebibytes.iter().map(|size| Some(size << 20)).collect();
         });
     }
+}
+
+#[test]
+fn unfinished_restore_is_reported_once_with_its_way_out() {
+    use ClaimPurpose::{Mirror, Restore};
+    for (held, has_key, remedy) in [
+        (Some(("a/", Restore)), false, "`trandb claim end ID`"),
+        (Some(("", Restore)), true, "`trandb claim end ID`"),
+        (None, true, "`trandb delete trandb/restore`"),
+        (Some(("a/", Mirror)), true, "`trandb delete trandb/restore`"),
+        (Some(("", Mirror)), true, "from its source"),
+    ] {
+        finds("restore_unfinished", |survey| {
+            let claims = held.map(|(prefix, purpose)| claim(prefix, purpose));
+            survey.claims = Ok(claims.into_iter().collect());
+            survey.has_restore_key = Ok(has_key);
+            let text = examine(survey).to_string();
+            assert!(text.starts_with("PROBLEM"), "{text}");
+            assert!(text.contains("write no backups"), "{text}");
+            assert!(text.contains(remedy), "{text}");
+        });
+    }
+}
+
+#[test]
+fn mirror_is_shown_as_text_and_is_no_finding() {
+    finds("", |survey| {
+        survey.claims = Ok(vec![claim("\u{1b}[2J", ClaimPurpose::Mirror)]);
+        let text = examine(survey).to_string();
+        let line = r#"claim 00000000000000ab: a mirror holds the keys with the prefix "\u{1b}[2J""#;
+        assert_eq!(text.lines().next(), Some(line));
+    });
+}
+
+#[test]
+fn unreadable_claims_are_named_and_hide_no_restore_key() {
+    finds("restore_unfinished", |survey| {
+        survey.claims = Err("a shard is down".into());
+        survey.has_restore_key = Ok(true);
+        let text = examine(survey).to_string();
+        assert!(text.contains("not checked: the claims: a shard is down"));
+    });
+    finds("", |survey| {
+        survey.has_restore_key = Err("forbidden".into());
+        let text = examine(survey).to_string();
+        assert!(text.contains("not checked: the key trandb/restore: forbidden"));
+    });
+}
+
+/// Gives the last node a backup of the given age in seconds. `metric` is `last_success` or `followed`.
+fn add_backup(survey: &mut Survey, metric: &str, age: i64) {
+    let time = (NOW_MS / 1000).saturating_add_signed(-age);
+    let sample = format!("trandb_backup_{metric}_timestamp_seconds {time}\n");
+    survey.nodes[2].metrics.0.insert_str(0, &sample);
+}
+
+#[test]
+fn keys_without_a_recent_backup_are_reported() {
+    for (keys, interval, backups, expected) in [
+        (0, 0, &[][..], ""),
+        (1, 0, &[], "no_backup"),
+        (1, 3600, &[], "no_backup"),
+        (1, 3600, &[("last_success", 7800)], ""),
+        (1, 3600, &[("last_success", 7801)], "backup_overdue"),
+        (0, 3600, &[("last_success", 7801)], ""),
+        (1, 3600, &[("last_success", 7801), ("followed", 1)], ""),
+        (1, 3600, &[("followed", -60)], ""),
+        (1, 3600, &[("followed", -61)], "no_backup"),
+    ] {
+        finds(expected, |survey| {
+            // The first node has the keys, and no --backup-dir.
+            survey.nodes[0].metrics.0 = format!(
+                "{METRICS}trandb_shard_keys{{shard=\"0\"}} {keys}\ntrandb_backup_interval_seconds 0\n\
+                 trandb_backup_last_success_timestamp_seconds 0\n"
+            );
+            survey.nodes[2].metrics.0 =
+                format!("{METRICS}trandb_backup_interval_seconds {interval}\n");
+            for (metric, age) in backups {
+                add_backup(survey, metric, *age);
+            }
+        });
+    }
+}
+
+#[test]
+fn latest_backup_of_either_kind_is_shown() {
+    let mut survey = healthy();
+    let shown = |survey: &Survey| examine(survey).to_string();
+    assert!(shown(&survey).starts_with("last backup: none"));
+    add_backup(&mut survey, "last_success", 300);
+    let line = "last backup: 2027-01-15T07:55:00Z, 5 minutes ago (regular, at n3)";
+    assert_eq!(shown(&survey).lines().next(), Some(line));
+    add_backup(&mut survey, "followed", 2);
+    assert_eq!(
+        json!(examine(&survey))["last_backup"],
+        json!({ "time": "2027-01-15T07:59:58.000Z", "age_seconds": 2, "kind": "continuous", "node": "n3" })
+    );
 }
