@@ -25,7 +25,7 @@ def test_single_server_is_shown_live(servers, page):
     expect(page.locator("#shards li").nth(15)).to_contain_text("1 key")
     expect(page.locator("#requests path.teal")).to_have_count(1)
     expect(page.locator("#requests path.blue")).to_have_count(0)
-    assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics", "/activity"]}
+    assert set(urls) == {node.url + path for path in ["/", "/cluster", "/metrics", "/activity", "/claims"]}
     node.kill()
     verdict(page).to_contain_text("This node is unreachable.")
     expect(page.locator("#overview")).to_have_class("stale")
@@ -83,6 +83,7 @@ def test_lost_node_and_majority_are_reported(servers, page):
     # n3 may have been declared dead while there was a majority.
     verdict(page).to_contain_text(re.compile(r"Nodes n2 and n3 are silent\. Start the nodes again\.|Node n2 is silent\. Start the node again\."))
     assert "no_leader" in n1.doctor()[1]
+    expect(page.locator("#claims-failure")).to_contain_text("The present claims are unknown.")
 
 
 def key_held_by(node):

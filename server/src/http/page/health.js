@@ -70,9 +70,9 @@ function resourcesOf(scrape) {
 
 const finding = (tone, sentence, advice) => ({ tone, sentence, advice });
 
-/** Returns at least one finding, the most urgent first. */
-function findingsOf(cluster, scrape, shards, errors) {
-  const found = [...clusterFindings(cluster, shards), ...nodeFindings(scrape, errors)];
+/** Returns at least one finding, the most urgent first. `others` are findings from other sources. */
+function findingsOf(cluster, scrape, shards, errors, others) {
+  const found = [...clusterFindings(cluster, shards), ...nodeFindings(scrape, errors), ...others];
   if (found.length > 0) return found.sort((a, b) => (b.tone === "problem") - (a.tone === "problem"));
   const serving = cluster.clustered
     ? "Every node is up, every shard on this node has a leader,"

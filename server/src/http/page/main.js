@@ -10,18 +10,22 @@ let mayReadDiagnostics = true;
 
 async function refresh() {
   const cluster = await (await request("/cluster", POLL_OPTIONS)).json();
+  // The claims take a second to fail while a shard is down, so nothing waits for them.
+  refreshClaims(POLL_OPTIONS);
   const scrape = new Scrape(await (await request("/metrics", POLL_OPTIONS)).text(), lastScrape);
   const { events, errors } = await readActivity(POLL_OPTIONS);
   [lastScrape, lastContact] = [scrape, new Date()];
   const shards = shardsOf(cluster, scrape);
   showInDoubt(shards, shards.some(({ inDoubt }) => inDoubt > 0) ? await transactionsInDoubt() : []);
-  showVerdict(findingsOf(cluster, scrape, shards, errors));
+  showVerdict(findingsOf(cluster, scrape, shards, errors, backupFindings(scrape)));
   showIdentity(cluster, scrape);
   showTraffic();
   showEvents(cluster, events);
   showShards(cluster, shards);
   showNodes(cluster, shards);
   showCapacity(scrape);
+  showBackups(scrape);
+  showClaims();
 }
 
 /** Returns `null` without an admin token. A refused request is not repeated: each one is audited. */

@@ -21,6 +21,7 @@ const SCRIPT: &str = concat!(
     include_str!("chart.js"),
     include_str!("overview.js"),
     include_str!("activity.js"),
+    include_str!("backups.js"),
     include_str!("place.js"),
     include_str!("folders.js"),
     include_str!("live.js"),
