@@ -47,7 +47,7 @@ const backupsOf = (scrape) => ({
 export function* backupFindings(scrape) {
   for (const { id } of claims.filter(({ purpose }) => purpose === "restore")) {
     const remedy = `Let \`trandb restore\` finish, or run it again. To give it up: \`trandb claim end ${id}\`.`;
-    yield finding("problem", "A restore is not finished.", `Keys may be missing, and the servers write no backups. ${remedy}`);
+    yield finding("problem", "A restore is not finished.", `Keys may be missing, and the servers write no regular backups. ${remedy}`);
   }
   const { regular, continuous, interval } = backupsOf(scrape);
   const last = Math.max(regular ?? 0, continuous ?? 0);

@@ -84,7 +84,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 
 /// Shows the claims, and reports each unfinished restore. A finding names no prefix, since the bundle has no keys.
 fn restores(survey: &Survey, report: &mut Report) {
-    const EFFECT: &str = "keys may be missing, and the servers write no backups";
+    const EFFECT: &str = "keys may be missing, and the servers write no regular backups";
     match &survey.claims {
         Ok(claims) => report.claims.clone_from(claims),
         Err(cause) => report.unchecked.push(format!("the claims: {cause}")),

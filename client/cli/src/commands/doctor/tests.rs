@@ -470,7 +470,7 @@ fn unfinished_restore_is_reported_once_with_its_way_out() {
             survey.has_restore_key = Ok(has_key);
             let text = examine(survey).to_string();
             assert!(text.starts_with("PROBLEM"), "{text}");
-            assert!(text.contains("write no backups"), "{text}");
+            assert!(text.contains("write no regular backups"), "{text}");
             assert!(text.contains(remedy), "{text}");
         });
     }
