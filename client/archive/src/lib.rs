@@ -15,10 +15,10 @@
 //! - A chain has no gap. When changes are lost the follower says so and begins another chain, and a time between the
 //!   two is refused.
 //! - A file gets its final name when it is complete and synced, and never changes afterwards.
-//! - Nothing deletes what may be the last copy: see `archive/pruning.rs` and `mirror/copy.rs`.
+//! - Nothing deletes what may be the last copy: see `archive/pruning.rs` and `mirror/start.rs`.
 //! - Order and age come from the log and from monotonic clocks. The wall clock only names moments.
 //! - A restore succeeds only if it has read back what its origin holds.
-//! - A mirror commits its position together with the changes before it.
+//! - A mirror commits its position together with the changes before it. Its claim keeps all other writers out.
 //!
 //! Tests: beside each module. `integration-tests/tests/client/copies` checks all of it against a model, and
 //! `integration-tests/tests/cluster/moments.rs` runs it on clusters.
@@ -44,7 +44,7 @@ pub use self::{
     error::{Error, MirrorError, RestoreError},
     follower::{Follower, Progress},
     mirror::{
-        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, compare,
+        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey, compare,
         is_bookkeeping, promote, release_keys,
     },
     restore::{Origin, RestoreRecord, restore},

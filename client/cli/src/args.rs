@@ -164,7 +164,7 @@ pub(crate) enum Command {
     /// Continuously copy this database into a second database, the mirror
     ///
     /// The command waits while either database is down. If you restart the command, it continues where it stopped.
-    /// Clients may read the mirror. They must not write the mirrored keys until you run `trandb mirror promote`.
+    /// Clients may read the mirror. It refuses their writes to the mirrored keys until `trandb mirror promote`.
     #[command(after_help = mirror::AFTER_HELP)]
     Mirror(mirror::Mirror),
     /// Check, read and write many keys in one transaction

@@ -385,6 +385,7 @@ impl From<trandb_archive::Error> for Failure {
         use trandb_archive::{Error, MirrorError, RestoreError};
         match error {
             Error::Database(error) => error.into(),
+            Error::Target(error) if is_full(&error) => full_mirror(error),
             Error::Target(error) => Self {
                 hint: Some(target_hint(&error)),
                 ..error.into()
@@ -443,6 +444,27 @@ pub(crate) fn reconnect_hint(error: &trandb_archive::Error) -> Option<String> {
         Error::Target(error) if error.is_connect() => Some(target_hint(error)),
         _ => None,
     }
+}
+
+/// Whether the server has no room in its memory or on its disk.
+pub(crate) fn is_full(error: &trandb_client::Error) -> bool {
+    matches!(error.code(), Some("memory_full" | "disk_full"))
+}
+
+/// Replaces the server's advice to delete keys. A mirror needs all its keys, and refuses the deletes of clients.
+fn full_mirror(error: trandb_client::Error) -> Failure {
+    let message = if error.code() == Some("disk_full") {
+        "the disk of the mirror is full, and the write did not happen: enlarge it, and run this command again"
+    } else {
+        "the memory of the mirror is full, and the write did not happen: raise its --memory-limit, and run this \
+         command again"
+    };
+    let mut failure = Failure::from(error);
+    if let Some(sent) = &mut failure.problem {
+        message.clone_into(&mut sent.problem.detail);
+    }
+    message.clone_into(&mut failure.message);
+    failure
 }
 
 /// The advice for an error of a mirror's target, which has flags of its own.

@@ -8,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -16,9 +15,9 @@ use trandb_archive::{
     Archive, Error, Follower, Mirror, MirrorError, MirrorProgress, MirrorState, Place, Progress,
     STATE_KEY, StartOver, Time, promote,
 };
-use trandb_client::{Client, Endpoint, FullChangeOp, KeyRange, Transport, TransportError, Ttl};
-use trandb_common::{ErrorCode, Problem, limits::FULL_WATCHES_MAX};
-use trandb_integration_tests::{TEST_TIMEOUT, cluster::ProcessCluster, eventually};
+use trandb_client::{Client, FullChangeOp, KeyRange, Ttl};
+use trandb_common::limits::FULL_WATCHES_MAX;
+use trandb_integration_tests::{cluster::ProcessCluster, eventually};
 
 use super::network::Network;
 
@@ -590,12 +589,7 @@ async fn mirror_keeps_its_moment_after_a_gap_until_it_starts_over() {
     );
     assert_eq!(keys_of(&target).await, old);
 
-    let refusal = Background::mirror_with(&source, &target, Some(StartOver::default()))
-        .failure()
-        .await;
-    let (_, code) = refusal.split_once("--confirm ").expect(&refusal);
-    let confirmation = Some(code.to_owned());
-    Background::mirror_with(&source, &target, Some(StartOver { confirmation }))
+    Background::mirror_with(&source, &target, Some(StartOver::default()))
         .catch_up()
         .await;
     assert_eq!(keys_of(&target).await, keys_of(&source).await);
@@ -610,50 +604,4 @@ async fn database_is_not_mirrored_into_itself() {
         .await;
     assert!(refusal.contains("the same database"), "{refusal}");
     assert_eq!(client.list("").await.expect("a page").keys.len(), 1);
-}
-
-/// A server of a release without ids of databases, which refuses to read snapshots.
-struct Inscrutable(Network);
-
-impl Transport for Inscrutable {
-    async fn send(
-        &self,
-        endpoint: &Endpoint,
-        request: http::Request<Bytes>,
-    ) -> Result<http::Response<Bytes>, TransportError> {
-        let target = request.uri().to_string();
-        if target.contains("snapshot=") {
-            let problem = Problem::new(ErrorCode::Forbidden, "snapshots cannot be read");
-            let refusal = http::Response::builder()
-                .status(403)
-                .header("content-type", "application/problem+json")
-                .body(serde_json::to_vec(&problem).expect("JSON").into());
-            return Ok(refusal.expect("legal"));
-        }
-        let response = self.0.send(endpoint, request).await?;
-        Ok(response.map(|body| {
-            if !target.ends_with("/cluster") {
-                return body;
-            }
-            let mut status: serde_json::Map<_, _> = serde_json::from_slice(&body).expect("JSON");
-            status.remove("database").expect("an id");
-            serde_json::to_vec(&status).expect("JSON").into()
-        }))
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mirror_does_not_begin_while_the_target_may_be_its_source() {
-    let network = Network::start(&[]);
-    let source = network.client();
-    source.put("k", "v").await.expect("written");
-    let target = Client::builder().transport(Inscrutable(network)).build();
-    let target = target.expect("legal settings");
-    let mirror = Background::mirror_with(&source, &target, Some(StartOver::default()));
-    let refusal = tokio::time::timeout(TEST_TIMEOUT, mirror.failure()).await;
-    let refusal = refusal.expect("the mirror ends");
-    assert!(refusal.contains("mirror cannot be read"), "{refusal}");
-    let keys = source.list("").await.expect("a page").keys;
-    let names: Vec<_> = keys.iter().map(|row| row.key.as_str()).collect();
-    assert_eq!(names, ["k"]);
 }

@@ -175,6 +175,7 @@ fn mirror_starts_over_and_is_promoted() {
         @line status --source
         kill $!; wait $! || [ $? = 143 ]
         trandb --endpoint main:8080 put second 2
+        @line --dry-run
         @start --start-over
         mirrored second
         @line mirror promote";

@@ -4,10 +4,6 @@ use trandb_client::Key;
 
 use crate::digest::keys;
 
-/// The advice when the target may hold data that no other database has.
-const LAST_COPY: &str = "The mirror keeps its moment, which may be the last copy of that data: save it with `trandb backup`, \
-                         or switch over with `trandb mirror promote`";
-
 /// A refusal of a mirror. None of them has changed a key of the target.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -15,6 +11,12 @@ pub enum MirrorError {
     /// Both endpoints lead to one database.
     #[error("the source and the target are the same database")]
     SameDatabase,
+    /// The target does not know claims.
+    #[error(
+        "the target is too old to refuse the writes of clients: upgrade all its nodes, and start again. \
+         `trandb mirror promote` without --source works before the upgrade too"
+    )]
+    TargetTooOld,
     /// The target has this key, and no state.
     #[error(
         "the target is no mirror, and has the key {0:?}: check --to, or choose a --prefix without keys there"
@@ -34,21 +36,12 @@ pub enum MirrorError {
          replaces its keys with the present ones of the source"
     )]
     Gap,
-    /// A shard of the source was recovered.
+    /// The source may have lost data, for this reason.
     #[error(
-        "GAP: a shard of the source was recovered, so the source may have lost data. {LAST_COPY}"
+        "GAP: {0}. The mirror keeps its moment, which may be the last copy of that data: save it with `trandb backup`, \
+         or switch over with `trandb mirror promote`"
     )]
-    SourceRecovered,
-    /// The source is a single server that has not stopped cleanly.
-    #[error(
-        "GAP: the source has crashed or was started from a copy of its data, so it may have lost writes. {LAST_COPY}"
-    )]
-    SourceCrashed,
-    /// The source has another id.
-    #[error(
-        "GAP: the source has lost all its data, or is another database than the one that was mirrored. {LAST_COPY}"
-    )]
-    SourceReplaced,
+    SourceLostData(&'static str),
     /// The source is a mirror whose times to live are not the true ones.
     #[error(
         "the source is a mirror of an earlier release, whose keys do not show their times to live: upgrade it and its \
@@ -84,14 +77,10 @@ pub enum MirrorError {
     Overtaken,
     /// A promotion has begun or is complete.
     #[error(
-        "the target is promoted, so it is no mirror any more. `trandb mirror promote` completes a promotion that was interrupted"
+        "the target is promoted, so it is no mirror any more. `trandb mirror promote` completes a promotion that was \
+         interrupted"
     )]
     Promoted,
-    /// A key that the mirror has written is gone.
-    #[error(
-        "a client has deleted a mirrored key of the target: --start-over copies the keys again"
-    )]
-    KeyDeleted,
     /// The database has no state.
     #[error("this database is no mirror, or is promoted already")]
     NoMirror,
@@ -101,20 +90,10 @@ pub enum MirrorError {
          its source is incomplete"
     )]
     Incomplete,
-    /// A shard of the target was recovered.
+    /// The target may lack keys, or have the writes of clients, for this reason.
     #[error(
-        "a shard of the mirror was recovered, so keys may be missing. `trandb mirror` copies all keys again"
+        "the mirror may differ from its source: {0}. `trandb mirror --start-over` copies all keys again, and \
+         `trandb mirror promote --yes` keeps them as they are"
     )]
-    TargetRecovered,
-    /// The recovery of a shard of the target has lost the state.
-    #[error(
-        "the target has lost its state as a mirror in the recovery of a shard. --start-over copies all keys again. If \
-         the source is lost too, `trandb mirror promote --without-state` lets the remaining keys expire"
-    )]
-    StateLost,
-    /// The state names another database as its target.
-    #[error(
-        "the key trandb/mirror comes from another database, by an import or a restore: this one is no mirror"
-    )]
-    ForeignState,
+    Diverged(&'static str),
 }

@@ -11,7 +11,9 @@ use trandb_common::limits::RANGE_KEYS_MAX;
 
 use super::{
     pairs::{Pair, Pairs},
-    state::{MirrorState, Target},
+    start::gap,
+    state::MirrorState,
+    target::Target,
 };
 use crate::{
     database::{Database, Fate},
@@ -62,17 +64,18 @@ async fn compare_snapshots(
     target: &Client,
     snapshots: &Snapshots,
 ) -> Result<Comparison, Error> {
-    let (opened, database) = (Target::open(target).await?, Database::of(source).await?);
+    let (opened, database) = (
+        Target::read(target, None).await?,
+        Database::of(source).await?,
+    );
     let state = opened.state.ok_or(MirrorError::NoMirror)?;
-    super::check_are_distinct(
-        (source, &database),
-        (target, &opened.database),
-        &state.prefix,
-        snapshots,
-    )
-    .await?;
+    if database.id == opened.database.id {
+        // Two servers without ids may be the same.
+        let same = database.id.map(|_| MirrorError::SameDatabase);
+        return Err(same.unwrap_or(MirrorError::TargetTooOld).into());
+    }
     if database.fate_since(&state.source) == Fate::Replaced {
-        return Err(MirrorError::SourceReplaced.into());
+        return Err(gap(Fate::Replaced).into());
     }
     let began = Instant::now();
     let in_target = snapshots

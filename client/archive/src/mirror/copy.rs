@@ -1,28 +1,27 @@
 //! Copies all keys of the source into the target.
 //!
-//! A copy deletes and overwrites keys of the target. It needs no confirmation if those keys were copied from this
-//! source, and the source has lost nothing since. Otherwise it needs a confirmation code. So does a `--start-over` that
-//! would delete any key: the source may have deleted that key, or a client may have written it there.
-//!
-//! The code covers the version of each key of the target, so it confirms only the data that it was printed for. An
-//! expiry changes the code too. The greatest version cannot stand for the keys that expire, because each shard counts
-//! its own versions.
+//! Clients may write to the target between the survey and the claim. So a new claim is *tentative*: the copy surveys
+//! the keys again under it, and [decides](super::start) again. The state holds the value that it has replaced
+//! meanwhile, so that any process can [withdraw](Target::withdraw) the claim without a trace.
 
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{KeyInfo, Mutation};
+use trandb_client::{KeyInfo, List, Mutation};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
     Mirror, MirrorProgress, Report,
+    expiry::held_ttl,
     pairs::{Pair, Pairs},
-    state::{MirrorState, Target, state_key},
+    start::{Facts, Standing, Survey, decide},
+    state::{MirrorState, state_key},
     step::Step,
+    target::Target,
 };
 use crate::{
-    database::{Database, Fate},
+    database::Database,
     digest::{Digest, hash},
     error::{Error, MirrorError},
     source::{self, Base, Changes},
@@ -31,88 +30,12 @@ use crate::{
 /// The memory for the changes that come during a copy, in bytes.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
 
-/// What a copy would do to the keys of the target.
-#[derive(Debug, Default)]
-struct Survey {
-    deleted: u64,
-    overwritten: u64,
-    has_source_keys: bool,
-    is_source_being_restored: bool,
-    /// Whether a key of the target has a time to live.
-    has_ttls: bool,
-    /// The version of each key of the target, and whether the key has a time to live.
-    versions: Digest,
-}
-
-impl Survey {
-    async fn take(mut pairs: Pairs<KeyInfo>) -> Result<Self, Error> {
-        let mut survey = Self::default();
-        while let Some(pair) = pairs.next().await? {
-            survey.has_source_keys |= !matches!(pair, Pair::OnlyInTarget(_));
-            let (count, listed) = match pair {
-                Pair::Both(_, listed) => (&mut survey.overwritten, listed),
-                Pair::OnlyInTarget(listed) => (&mut survey.deleted, listed),
-                Pair::OnlyInSource(_) => continue,
-            };
-            *count += 1;
-            survey.has_ttls |= listed.ttl.is_some();
-            let facts = format!("{} {}", listed.version, listed.ttl.is_some());
-            survey.versions.add(hash(&listed.key, facts.as_bytes()));
-        }
-        Ok(survey)
-    }
-
-    /// The reason why the keys of `target` may exist nowhere else.
-    fn risk(
-        &self,
-        target: &Target<'_>,
-        prefix: &str,
-        source: &Database,
-        starts_over: bool,
-    ) -> Option<&'static str> {
-        let is_own = |state: &&MirrorState| {
-            state.prefix == prefix
-                && state.promoted_through.is_none()
-                && target.fate() != Fate::Replaced
-        };
-        let own = target.state.as_ref().filter(is_own);
-        match own.map(|state| source.fate_since_copy(&state.source)) {
-            None if target.was_promoted(prefix, source) => Some("the target was promoted"),
-            _ if self.deleted + self.overwritten == 0 => None,
-            None => Some("the target is no mirror of this prefix, or was promoted"),
-            Some(Fate::Replaced) => {
-                Some("the source has lost all its data, or is another database")
-            }
-            Some(Fate::Recovered) => Some("a shard of the source was recovered"),
-            Some(Fate::Crashed) => {
-                Some("the source has crashed, or was started from a copy of its data")
-            }
-            Some(_) if self.is_source_being_restored => Some("the source is being restored"),
-            Some(_) if !self.has_source_keys => Some("the source is empty"),
-            Some(_) if starts_over && self.deleted > 0 => {
-                Some("clients may have written the keys that the source lacks")
-            }
-            // A state or a source of an earlier release.
-            Some(Fate::Unknown) if self.deleted > self.overwritten => {
-                Some("the source lacks most of them")
-            }
-            Some(Fate::Unknown | Fate::Kept) => None,
-        }
-    }
-
-    fn code(&self, why: &str, source: &Database, target: &Target<'_>) -> String {
-        // Each promotion has a version of its own.
-        let promotion = target.version.filter(|_| target.state.is_none());
-        let facts = format!("{why} {:?} {source:?} {promotion:?}", self.versions);
-        format!("{:08x}", hash(&state_key(), facts.as_bytes()) >> 32)
-    }
-}
-
 impl Mirror {
     /// Replaces the keys of the target with those of the source, and returns the changes after them. The target stays
     /// as it is until the source's snapshot is open.
     pub(super) async fn copy(
         &self,
+        facts: Facts,
         target: &mut Target<'_>,
         report: Report<'_>,
     ) -> Result<Changes, Error> {
@@ -120,44 +43,14 @@ impl Mirror {
             source::open(&self.source, &self.prefix, &self.snapshots).await?;
         let is_copied = Notify::new();
         let copied = async {
-            // Asked before the survey, during which a restore may end.
-            let is_source_being_restored = self.is_source_being_restored().await? == Some(true);
-            let survey = Survey {
-                is_source_being_restored,
-                ..Survey::take(self.pairs(&base)).await?
-            };
-            self.check_confirmation(&survey, target, &source)?;
-            let Survey {
-                deleted,
-                overwritten,
-                ..
-            } = survey;
-            report(MirrorProgress::Copying {
-                deleted,
-                overwritten,
-            });
-            let state = MirrorState {
-                prefix: self.prefix.clone(),
-                // Postponed keys may be left until the copy has overwritten them.
-                has_true_ttls: target.database.can_hold
-                    && target.state.as_ref().is_none_or(|old| old.has_true_ttls),
-                source: source.without_earlier_runs(),
-                target: target.database.without_earlier_runs(),
-                writer: self.claim(target),
-                ..MirrorState::default()
-            };
-            target.commit(Vec::new(), state).await?;
-            self.memory().start_over = None;
+            let survey = self.begin_copy(facts, &base, &source, target).await?;
+            report(MirrorProgress::Copying(survey));
             if RESTORE_KEY.starts_with(&self.prefix) {
                 // The keys of an unfinished restore are replaced.
-                target
-                    .client
-                    .delete(RESTORE_KEY)
-                    .await
-                    .map_err(Error::Target)?;
+                target.delete_restore_record().await?;
             }
-            if deleted > 0 {
-                delete_surplus(self.pairs(&base), target).await?;
+            if survey.deleted > 0 {
+                delete_surplus(self.pairs(&base.snapshot().list("")), target).await?;
             }
             copy_base(&mut base, target).await?;
             is_copied.notify_one();
@@ -173,36 +66,80 @@ impl Mirror {
         Ok(changes)
     }
 
-    fn pairs(&self, base: &Base) -> Pairs<KeyInfo> {
-        Pairs::new(
-            base.snapshot().list("").stream_with_ttl(),
-            self.target.list(&self.prefix).stream_with_ttl(),
-        )
+    /// Claims the prefix, and writes the state of an incomplete copy, unless the copy is refused.
+    async fn begin_copy(
+        &self,
+        mut facts: Facts,
+        base: &Base,
+        source: &Database,
+        target: &mut Target<'_>,
+    ) -> Result<Survey, Error> {
+        facts.source_fate = target.fate_of_source(source);
+        let keys = base.snapshot().list("");
+        let mut survey = self.survey(&keys, source, target).await?;
+        decide(&facts, Some(&survey))?;
+        let is_claimed = matches!(facts.standing, Standing::Mirror { .. }) && target.has_claim();
+        let mut state = MirrorState {
+            prefix: self.prefix.clone(),
+            claim: Some(target.choose_claim(&self.prefix)),
+            // Postponed keys may be left until the copy has overwritten them.
+            has_true_ttls: target.state.as_ref().is_none_or(|old| old.has_true_ttls),
+            source: source.without_earlier_runs(),
+            target: target.database.without_earlier_runs(),
+            writer: self.writer(target),
+            ..MirrorState::default()
+        };
+        if !is_claimed {
+            self.memory().has_tentative_claim = true;
+            state.replaced = Some(target.first_value.clone());
+            target.take_claim(state.clone()).await?;
+            survey = self.survey(&keys, source, target).await?;
+            decide(&facts, Some(&survey))?;
+        }
+        (state.replaced, state.is_exclusive) = (None, true);
+        target.commit(Vec::new(), state).await?;
+        let mut memory = self.memory();
+        (memory.start_over, memory.has_tentative_claim) = (None, false);
+        Ok(survey)
     }
 
-    fn check_confirmation(
+    /// Compares the target's keys with the `keys` of `source`.
+    pub(super) async fn survey(
         &self,
-        survey: &Survey,
-        target: &Target<'_>,
+        keys: &List,
         source: &Database,
-    ) -> Result<(), MirrorError> {
-        let start_over = self.memory().start_over.clone();
-        let Some(why) = survey.risk(target, &self.prefix, source, start_over.is_some()) else {
-            return Ok(());
+        target: &Target<'_>,
+    ) -> Result<Survey, Error> {
+        let mut survey = Survey {
+            // Asked before the listing, during which a restore may end.
+            is_source_being_restored: self.is_source_being_restored().await? == Some(true),
+            ..Survey::default()
         };
-        let code = survey.code(why, source, target);
-        let given = start_over.and_then(|it| it.confirmation);
-        if given.as_ref() == Some(&code) {
-            return Ok(());
+        // The greatest version cannot stand for all keys, because each shard counts its own versions.
+        let (mut pairs, mut versions) = (self.pairs(keys), Digest::default());
+        while let Some(pair) = pairs.next().await? {
+            let (count, in_target) = match pair {
+                Pair::OnlyInSource(_) => (&mut survey.added, None),
+                Pair::Both(_, listed) => (&mut survey.overwritten, Some(listed)),
+                Pair::OnlyInTarget(listed) => (&mut survey.deleted, Some(listed)),
+            };
+            *count += 1;
+            if let Some(listed) = in_target {
+                survey.has_ttls |= listed.ttl.is_some();
+                let facts = format!("{} {}", listed.version, listed.ttl.is_some());
+                versions.add(hash(&listed.key, facts.as_bytes()));
+            }
         }
-        Err(MirrorError::Unconfirmed {
-            why,
-            deleted: survey.deleted,
-            overwritten: survey.overwritten,
-            code,
-            // The keys of a mirror do not expire.
-            may_have_expired: given.is_some() && survey.has_ttls && target.state.is_none(),
-        })
+        let covered = (versions, source, &target.database.id, &target.promotion);
+        survey.fingerprint = hash(&state_key(), format!("{covered:?}").as_bytes());
+        Ok(survey)
+    }
+
+    fn pairs(&self, keys_of_source: &List) -> Pairs<KeyInfo> {
+        Pairs::new(
+            keys_of_source.clone().stream_with_ttl(),
+            self.target.list(&self.prefix).stream_with_ttl(),
+        )
     }
 }
 
@@ -228,11 +165,7 @@ async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error
                 state.note_key_of_source(key, Some(value));
             }
             let put = |(key, value, ttl): (_, _, Option<_>)| {
-                Mutation::put(
-                    key,
-                    value,
-                    ttl.map(|ttl| target.ttl_for(Duration::from(ttl))),
-                )
+                Mutation::put(key, value, ttl.map(|ttl| held_ttl(Duration::from(ttl))))
             };
             let puts = block.into_iter().map(put).collect();
             target.commit(puts, state).await?;

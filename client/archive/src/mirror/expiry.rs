@@ -4,8 +4,7 @@
 //! the source. So the key is [held](Ttl::held): it shows its true time to live, but does not expire. A promotion ends
 //! the holds.
 //!
-//! A target of an earlier release cannot hold keys. Their times to live are *postponed* by 50 years there, until the
-//! target is upgraded or promoted.
+//! Earlier releases *postponed* the times to live by 50 years instead. A sweep or a promotion corrects them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +13,7 @@ use tokio::time::Instant;
 use trandb_client::{Client, Key, KeyInfo, Mutation, Ttl};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
-use super::state::{MirrorState, Target};
+use super::{state::MirrorState, target::Target};
 use crate::error::Error;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
@@ -27,15 +26,9 @@ const POSTPONED_MIN: Duration = YEAR.saturating_mul(45);
 /// The difference between the times to live in source and target that a sweep leaves alone, in seconds.
 const DRIFT_SECONDS_MAX: u32 = 2;
 
-impl Target<'_> {
-    /// The time to live to write for a key that has `left` in the source.
-    pub(super) fn ttl_for(&self, left: Duration) -> Ttl {
-        if self.database.can_hold {
-            Ttl::rounded_up(left).held()
-        } else {
-            Ttl::rounded_up(POSTPONEMENT.saturating_add(left))
-        }
-    }
+/// The time to live to write for a key that has `left` in the source.
+pub(super) fn held_ttl(left: Duration) -> Ttl {
+    Ttl::rounded_up(left).held()
 }
 
 impl MirrorState {
@@ -102,11 +95,11 @@ impl Sweep {
             let ttl = in_source.get(&key).copied().unwrap_or(own);
             let is_right =
                 own == shown && own.seconds().abs_diff(ttl.seconds()) <= DRIFT_SECONDS_MAX;
-            let ttl = Some(target.ttl_for(ttl.into()));
+            let ttl = Some(held_ttl(ttl.into()));
             (!is_right).then_some(Mutation::SetTtl { key, ttl })
         };
         let writes: Vec<_> = expiring.into_iter().filter_map(correct).collect();
-        state.has_true_ttls |= next.is_none() && target.database.can_hold;
+        state.has_true_ttls |= next.is_none();
         if !writes.is_empty() || target.state.as_ref() != Some(&state) {
             target.commit(writes, state).await?;
         }

@@ -5,8 +5,10 @@ mod copy;
 mod expiry;
 mod pairs;
 mod promotion;
+mod start;
 mod state;
 mod step;
+mod target;
 
 use std::{
     convert::Infallible,
@@ -18,18 +20,21 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{Client, Reason};
+use trandb_client::Client;
 
 pub(crate) use self::promotion::promote_copy;
 pub use self::{
     comparison::{Comparison, compare},
     promotion::{promote, release_keys},
+    start::Survey,
     state::{MirrorState, STATE_KEY, is_bookkeeping},
 };
 use self::{
     expiry::Sweep,
-    state::{Target, Writer},
+    start::{Facts, Standing, Start, decide, gap},
+    state::Writer,
     step::Step,
+    target::Target,
 };
 use crate::{
     database::{Database, Fate},
@@ -71,6 +76,8 @@ struct Memory {
     start_over: Option<StartOver>,
     /// Set once this process has tried to write a state.
     writer: Option<Writer>,
+    /// Whether the target may have a [tentative](copy) claim of this process.
+    has_tentative_claim: bool,
     /// The target when this process last saw a state in it.
     target: Option<Database>,
 }
@@ -85,17 +92,10 @@ pub struct StartOver {
 /// An event of a [`Mirror`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MirrorProgress {
-    /// The target has lost data, so all keys are copied again.
+    /// The target has lost all its data.
     TargetLostData,
-    /// The target cannot hold keys, so their times to live are postponed there.
-    Postponing,
     /// A copy of all keys begins.
-    Copying {
-        /// The number of keys of the target that the source lacks.
-        deleted: u64,
-        /// The number of its other keys.
-        overwritten: u64,
-    },
+    Copying(Survey),
     /// The target holds this moment.
     Reached(Time),
 }
@@ -123,8 +123,8 @@ impl Mirror {
         }
     }
 
-    /// Mirrors until `stop` completes, or until a failure. Then it ends its snapshot. A new call continues where the
-    /// last one has ended, also in another process.
+    /// Mirrors until `stop` completes, or until a failure. Then it ends its snapshot, and a claim under which it has
+    /// not begun to copy. A new call continues where the last one has ended, also in another process.
     pub async fn run(
         &self,
         report: Report<'_>,
@@ -136,7 +136,25 @@ impl Mirror {
             Err(error) = Box::pin(self.mirror(report)) => Err(error),
         };
         self.snapshots.wait_until_ended().await;
+        if self.memory().has_tentative_claim {
+            self.open_target().await?;
+        }
         result
+    }
+
+    /// Returns what a copy of all keys would do, and why it would need a confirmation. It writes nothing.
+    pub async fn dry_run(&self) -> Result<(Survey, Option<MirrorError>), Error> {
+        let (target, source) = (
+            Target::open(&self.target).await?,
+            Database::of(&self.source).await?,
+        );
+        let mut facts = self.gather_facts(&source, &target).await?;
+        facts.start_over.get_or_insert_default();
+        decide(&facts, None)?;
+        check_may_read(&self.source, &self.prefix).await?;
+        let keys = self.source.list(&self.prefix);
+        let survey = self.survey(&keys, &source, &target).await?;
+        Ok((survey, decide(&facts, Some(&survey)).err()))
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -146,12 +164,11 @@ impl Mirror {
     async fn mirror(&self, report: Report<'_>) -> Result<Infallible, Error> {
         let mut conflicts = 0;
         loop {
-            let mut target = Target::open(&self.target).await?;
-            self.check_is_ours(&target)?;
+            let mut target = self.open_target().await?;
             let version = target.version;
             let result = Box::pin(self.attempt(&mut target, report)).await;
-            if target.state.is_some() {
-                self.memory().target = Some(target.database.clone());
+            if target.state.is_some_and(|state| state.replaced.is_none()) {
+                self.memory().target = Some(target.database);
             }
             conflicts = if target.version == version {
                 conflicts + 1
@@ -162,41 +179,28 @@ impl Mirror {
             match result {
                 Ok(()) => {}
                 Err(Error::Mirror(MirrorError::Overtaken)) if conflicts < CONFLICTS_MAX => {}
-                Err(Error::Mirror(MirrorError::KeyDeleted))
-                    if Target::open(&self.target).await?.fate() == Fate::Recovered => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// Fails if another process has taken the target over or has promoted it, since this one began.
-    fn check_is_ours(&self, target: &Target<'_>) -> Result<(), MirrorError> {
-        let memory = self.memory();
-        let starts_over = memory.start_over.is_some();
-        let Some(state) = &target.state else {
-            // Only a promotion or a loss of data removes a state.
-            return match memory
-                .target
-                .as_ref()
-                .map(|seen| target.database.fate_since(seen))
-            {
-                Some(Fate::Kept | Fate::Crashed) => Err(MirrorError::Promoted),
-                Some(Fate::Recovered) => Err(MirrorError::StateLost),
-                Some(Fate::Replaced | Fate::Unknown) | None => Ok(()),
-            };
-        };
-        match &memory.writer {
-            _ if state.promoted_through.is_some() && !starts_over => Err(MirrorError::Promoted),
-            _ if target.fate() == Fate::Replaced && !starts_over => Err(MirrorError::ForeignState),
-            Some(own) if state.writer != *own && state.writer.term >= own.term => {
-                Err(MirrorError::Overtaken)
-            }
-            _ => Ok(()),
+    /// Opens the target, and withdraws a tentative claim. Fails if another process has taken the target over.
+    async fn open_target(&self) -> Result<Target<'_>, Error> {
+        let mut target = Target::open(&self.target).await?;
+        let own = self.memory().writer.clone();
+        if let Some((state, own)) = target.state.as_ref().zip(own)
+            && state.writer != own
+            && state.writer.term >= own.term
+        {
+            return Err(MirrorError::Overtaken.into());
         }
+        target.withdraw().await?;
+        self.memory().has_tentative_claim = false;
+        Ok(target)
     }
 
     /// Returns this process as the writer of the next state.
-    fn claim(&self, target: &Target<'_>) -> Writer {
+    fn writer(&self, target: &Target<'_>) -> Writer {
         let first = || Writer {
             term: target.state.as_ref().map_or(0, |state| state.writer.term) + 1,
             id: self.target.new_id().to_string(),
@@ -207,60 +211,62 @@ impl Mirror {
     /// Mirrors until a failure, or until one of the databases has changed and must be inspected again.
     async fn attempt(&self, target: &mut Target<'_>, report: Report<'_>) -> Result<(), Error> {
         let source = Database::of(&self.source).await?;
-        check_are_distinct(
-            (&self.source, &source),
-            (&self.target, &target.database),
-            &self.prefix,
-            &self.snapshots,
-        )
-        .await?;
-        self.check_source_shows_true_ttls().await?;
+        let facts = self.gather_facts(&source, target).await?;
+        let start = decide(&facts, None)?;
+        if facts.standing == Standing::NoMirror && self.memory().target.take().is_some() {
+            report(MirrorProgress::TargetLostData);
+        }
         if !RESTORE_KEY.starts_with(&self.prefix) {
             target.is_source_being_restored = self.is_source_being_restored().await?;
         }
-        if !target.database.can_hold {
-            report(MirrorProgress::Postponing);
-        }
-        let changes = if self.needs_copy(target, report).await? {
-            check_may_read(&self.target, &self.prefix)
-                .await
-                .map_err(Error::Target)?;
-            Ok(self.copy(target, report).await?)
-        } else {
-            self.resume(target, source).await
+        let changes = match start {
+            Start::Resume => self.resume(target, &source).await,
+            Start::Survey | Start::Copy => Ok(self.copy(facts, target, report).await?),
         };
         match async { self.follow(changes?, target, report).await }.await {
-            Err(error) if error.is_gap() => {}
-            result => return result,
+            Err(error) if error.is_gap() => {
+                Err(gap(target.fate_of_source(&Database::of(&self.source).await?)).into())
+            }
+            result => result,
         }
-        let copied = target
-            .state
-            .as_ref()
-            .map(|state| state.source.clone())
-            .unwrap_or_default();
-        Err(Error::Mirror(
-            match Database::of(&self.source).await?.fate_since_copy(&copied) {
-                Fate::Replaced => MirrorError::SourceReplaced,
-                Fate::Recovered => MirrorError::SourceRecovered,
-                Fate::Crashed => MirrorError::SourceCrashed,
-                Fate::Kept | Fate::Unknown => MirrorError::Gap,
-            },
-        ))
     }
 
-    /// Refuses a source that is itself a mirror with postponed times to live within the prefix.
-    async fn check_source_shows_true_ttls(&self) -> Result<(), Error> {
-        let entry = match self.source.get(STATE_KEY).await {
+    async fn gather_facts(&self, source: &Database, target: &Target<'_>) -> Result<Facts, Error> {
+        let listed = async {
+            check_may_read(&self.target, &self.prefix).await?;
+            self.target.list(&self.prefix).limit(1).await
+        };
+        let first = listed.await.map_err(Error::Target)?.keys.into_iter().next();
+        let state_of_source = match self.source.get(STATE_KEY).await {
             // The token of the source may be limited to the prefix.
             Err(error) if error.code() == Some("forbidden") => None,
-            entry => entry?,
+            entry => entry?.and_then(|entry| MirrorState::parse(&entry.value)),
         };
-        match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-            Some(state) if !state.has_true_ttls && state.overlaps(&self.prefix) => {
-                Err(MirrorError::SourcePostpones.into())
-            }
-            _ => Ok(()),
-        }
+        let memory = self.memory();
+        // Only a promotion or a loss of data removes a state.
+        let fate = memory
+            .target
+            .as_ref()
+            .map(|seen| target.database.fate_since(seen));
+        let was_promoted = matches!(fate, Some(Fate::Kept | Fate::Crashed))
+            || target.was_promoted(&self.prefix, source);
+        Ok(Facts {
+            can_claim: target.can_claim,
+            is_same_database: source.id == target.database.id,
+            source_postpones: state_of_source
+                .is_some_and(|state| !state.has_true_ttls && state.overlaps(&self.prefix)),
+            other_prefix: target
+                .prefix()
+                .filter(|it| *it != self.prefix)
+                .map(str::to_owned),
+            standing: match target.standing() {
+                Standing::NoMirror if was_promoted => Standing::Promoted,
+                standing => standing,
+            },
+            first_key: first.map(|listed| listed.key),
+            source_fate: target.fate_of_source(source),
+            start_over: memory.start_over.clone(),
+        })
     }
 
     /// Looks for the record of a restore. Returns `None` if the source's token may not read it.
@@ -271,45 +277,9 @@ impl Mirror {
         }
     }
 
-    /// Checks that the target may be written. Returns whether it needs a copy of all keys.
-    async fn needs_copy(&self, target: &Target<'_>, report: Report<'_>) -> Result<bool, Error> {
-        let (starts_over, had_state) = {
-            let memory = self.memory();
-            (memory.start_over.is_some(), memory.target.is_some())
-        };
-        let Some(state) = &target.state else {
-            let first = self
-                .target
-                .list(&self.prefix)
-                .limit(1)
-                .await
-                .map_err(Error::Target)?;
-            match first.keys.into_iter().next() {
-                Some(listed) if !starts_over => {
-                    return Err(MirrorError::NotEmpty(listed.key).into());
-                }
-                None if had_state => report(MirrorProgress::TargetLostData),
-                _ => {}
-            }
-            return Ok(true);
-        };
-        // A copy must replace all keys that are held, or some of them would never expire.
-        if state.prefix != self.prefix && !(starts_over && state.prefix.starts_with(&self.prefix)) {
-            return Err(MirrorError::OtherPrefix(state.prefix.clone()).into());
-        }
-        let is_recovered = target.fate() == Fate::Recovered;
-        if is_recovered {
-            report(MirrorProgress::TargetLostData);
-        }
-        Ok(starts_over || state.cursor.is_none() || is_recovered)
-    }
-
     /// Continues after the position of the target, and makes this process its writer.
-    async fn resume(&self, target: &mut Target<'_>, source: Database) -> Result<Changes, Error> {
+    async fn resume(&self, target: &mut Target<'_>, source: &Database) -> Result<Changes, Error> {
         let mut state = target.state.clone().unwrap_or_default();
-        if source.fate_since(&state.source) == Fate::Replaced {
-            return Err(Error::Replaced);
-        }
         let position = state.position().unwrap_or_default();
         let changes = Changes::resume(&self.source, &self.prefix, position).await?;
         // The source has accepted the cursor, so it has lost nothing before it.
@@ -317,9 +287,13 @@ impl Mirror {
         if state.target.id.is_none() {
             state.target = target.database.without_earlier_runs();
         }
-        state.has_true_ttls &= target.database.can_hold;
-        state.writer = self.claim(target);
-        target.commit(Vec::new(), state).await?;
+        state.writer = self.writer(target);
+        if state.claim.is_some() {
+            target.commit(Vec::new(), state).await?;
+        } else {
+            state.claim = Some(target.choose_claim(&self.prefix));
+            target.take_claim(state).await?;
+        }
         Ok(changes)
     }
 
@@ -388,8 +362,8 @@ impl Mirror {
 
     /// Whether the databases must be inspected again.
     ///
-    /// That is the case if the target has lost data, was restarted, or has gained support for held keys. It is also the
-    /// case if the source was restarted, or if a restore of the source has begun or ended.
+    /// That is the case if the target has lost data, if either database was restarted, or if a restore
+    /// of the source has begun or ended.
     async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
         let (source, state) = (
@@ -399,41 +373,10 @@ impl Mirror {
         Ok(matches!(
             present.fate_since(&target.database),
             Fate::Recovered | Fate::Replaced
-        ) || present.can_hold && !target.database.can_hold
-            || present.runs.first() != target.database.runs.first()
+        ) || present.runs.first() != target.database.runs.first()
             || source.runs.first() != state.source.runs.first()
             // Each refusal of a narrow token would be an entry of the source's audit log.
             || target.is_source_being_restored.is_some()
                 && self.is_source_being_restored().await? != target.is_source_being_restored)
-    }
-}
-
-/// Fails if source and target are one database, or if that cannot be found out.
-async fn check_are_distinct(
-    (source, of_source): (&Client, &Database),
-    (target, of_target): (&Client, &Database),
-    prefix: &str,
-    snapshots: &Snapshots,
-) -> Result<(), Error> {
-    let is_same = if of_source.fate_since(of_target) == Fate::Unknown {
-        // Only the source itself knows a snapshot that it has opened.
-        let snapshot = snapshots.open(source, prefix).await?;
-        match target
-            .snapshot_by_id(snapshot.id())
-            .list(prefix)
-            .limit(1)
-            .await
-        {
-            Ok(_) => true,
-            Err(error) if error.reason() == Some(Reason::SnapshotEnded) => false,
-            Err(error) => return Err(Error::Target(error)),
-        }
-    } else {
-        of_source.id == of_target.id
-    };
-    if is_same {
-        Err(MirrorError::SameDatabase.into())
-    } else {
-        Ok(())
     }
 }

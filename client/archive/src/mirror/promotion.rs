@@ -1,11 +1,12 @@
 //! Makes a mirror a database of its own.
 
-use trandb_client::{Client, Mutation};
+use trandb_client::{Client, Mutation, claim::Claim};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
     expiry::{count_long_ttls, with_ttl},
-    state::{MirrorState, STATE_KEY, Target},
+    state::{MirrorState, STATE_KEY},
+    target::Target,
 };
 use crate::{
     error::{Error, MirrorError},
@@ -17,44 +18,51 @@ use crate::{
 /// second, and keys expire while they are listed.
 const CONFLICTS_MAX: usize = 100;
 
-/// Makes a mirror a database of its own: starts the expiry of its keys, and deletes its state. A process that still
-/// mirrors into it fails. After an error the call can be repeated. Returns the moment of the source that it holds.
+/// Makes a mirror a database of its own: starts the expiry of its keys, deletes its state, and ends its claim. A
+/// process that still mirrors into it fails. After an error the call can be repeated. Returns the moment of the source
+/// that it holds.
 ///
 /// # Errors
 ///
-/// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial`.
+/// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial` or its promotion has begun.
 pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
     promote_keys(client, accepts_partial, Keys::Held).await
 }
 
 /// The keys of a database that has the state of a mirror.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Keys {
+enum Keys<'a> {
     /// A mirror has written them. None expires before the promotion.
     Held,
-    /// A restore has written them. They expire already, unless their times to live are postponed.
-    Restored,
+    /// A restore has written them under this claim. They expire already, unless their times to live are postponed.
+    Restored(Option<&'a Claim>),
 }
 
-async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Result<Time, Error> {
+async fn promote_keys(
+    client: &Client,
+    accepts_partial: bool,
+    keys: Keys<'_>,
+) -> Result<Time, Error> {
     let (mut conflicts, mut reached) = (0, None);
     loop {
-        let mut target = Target::open(client).await?;
+        let mut target = match keys {
+            Keys::Held => Target::open(client).await?,
+            Keys::Restored(claim) => Target::read(client, claim.cloned()).await?,
+        };
         let promoted_through = target
             .state
             .as_ref()
             .and_then(|state| state.promoted_through.clone());
-        let has_begun = promoted_through.is_some();
         if promoted_through > reached {
             (conflicts, reached) = (0, promoted_through);
         }
         match target.check_moment() {
-            Err(error @ MirrorError::NoMirror) => return Err(error.into()),
-            Err(error) if !accepts_partial && !has_begun => return Err(error.into()),
-            _ => {}
+            Ok(()) | Err(MirrorError::Promoted) => {}
+            Err(error) if accepts_partial && error != MirrorError::NoMirror => {}
+            Err(error) => return Err(error.into()),
         }
         match start_expiry(&mut target, keys).await {
-            Err(Error::Mirror(MirrorError::Overtaken | MirrorError::KeyDeleted))
+            Err(Error::Mirror(MirrorError::Overtaken | MirrorError::Diverged(_)))
                 if conflicts < CONFLICTS_MAX =>
             {
                 conflicts += 1;
@@ -64,11 +72,10 @@ async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Res
     }
 }
 
-/// Starts the expiry of all held keys in a mirror that has lost its state. No client may write meanwhile. A mirror that
-/// has its state is promoted as usual.
+/// Starts the expiry of all held keys in a mirror that has lost its state, and ends its claim. A mirror that has its
+/// state is promoted as usual.
 ///
-/// No read tells a postponed time to live from a true one. So times count as postponed only in a database that cannot
-/// hold keys, where every mirror postpones them. Returns the number of keys that keep a time which may be postponed.
+/// Returns the number of keys that keep a time to live which may be postponed.
 pub async fn release_keys(client: &Client) -> Result<u64, Error> {
     let (mut target, mut doubtful) = (Target::open(client).await?, 0);
     if target.state.is_none() {
@@ -76,43 +83,54 @@ pub async fn release_keys(client: &Client) -> Result<u64, Error> {
         if target.database.can_hold {
             doubtful = count_long_ttls(client).await?;
         }
-        let state = MirrorState {
-            has_true_ttls: target.database.can_hold,
-            promoted_through: Some(String::new()),
-            ..MirrorState::default()
-        };
-        target.commit(Vec::new(), state).await?;
+        target.take_claim(first_state(&target)).await?;
     }
     promote(client, false).await.map(|_| doubtful)
 }
 
+/// The state with which a promotion begins.
+fn first_state(target: &Target<'_>) -> MirrorState {
+    let mut state = target.state.clone().unwrap_or_else(|| MirrorState {
+        prefix: target.prefix().unwrap_or_default().to_owned(),
+        // No read tells a postponed time to live from a true one. But every mirror has postponed them in a database
+        // that cannot hold keys.
+        has_true_ttls: target.database.can_hold,
+        ..MirrorState::default()
+    });
+    state.promoted_through.get_or_insert_default();
+    state.replaced = None;
+    state
+}
+
 /// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,
-/// and leaves the state, if that mirror was incomplete.
-pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
+/// and leaves the state, if that mirror was incomplete. It writes under the restore's `claim`, and does not end it.
+pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Result<bool, Error> {
     let entry = match client.get(STATE_KEY).await {
         // If the token may not read the key, the restore has not written it either.
         Err(error) if error.code() == Some("forbidden") => None,
         entry => entry?,
     };
     match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-        Some(state) if state.is_consistent() => promote_keys(client, true, Keys::Restored)
-            .await
-            .map(|_| true),
+        Some(state) if state.is_consistent() => {
+            match Box::pin(promote_keys(client, true, Keys::Restored(claim))).await {
+                Err(Error::Target(error)) => Err(error.into()),
+                promoted => promoted.map(|_| true),
+            }
+        }
         state => Ok(state.is_none()),
     }
 }
 
-async fn start_expiry(target: &mut Target<'_>, keys: Keys) -> Result<Time, Error> {
-    let mut state = target.state.clone().unwrap_or_default();
+async fn start_expiry(target: &mut Target<'_>, keys: Keys<'_>) -> Result<Time, Error> {
+    let mut state = first_state(target);
     if keys == Keys::Held {
         // A key that the listing left out would never expire.
         check_may_read(target.client, &state.prefix)
             .await
             .map_err(Error::Target)?;
     }
-    // This ends a process that still mirrors.
-    state.promoted_through.get_or_insert_default();
-    target.commit(Vec::new(), state.clone()).await?;
+    // This ends a process that still mirrors. It also gives the claim back to a shard that has lost it in a recovery.
+    target.take_claim(state.clone()).await?;
     loop {
         let mut list = target.client.list(&state.prefix).limit(LIST_LIMIT_MAX);
         if let Some(last) = state

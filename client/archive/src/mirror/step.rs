@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use trandb_backup::changes::{Batch, Change, Position};
 use trandb_client::{Key, Mutation};
 
-use super::state::Target;
+use super::{expiry::held_ttl, target::Target};
 use crate::{
     blocks::{GROUP_BYTES_MAX, GROUP_KEYS_MAX, groups},
     error::Error,
@@ -105,7 +105,7 @@ impl Step {
         for group in groups(changes, |(key, change)| change_bytes(key, change)) {
             let group = group
                 .into_iter()
-                .map(|(key, change)| to_mutation(target, key, change, now));
+                .map(|(key, change)| to_mutation(key, change, now));
             let earlier = mem::replace(&mut writes, group.collect());
             if !earlier.is_empty() {
                 target.commit(earlier, state.clone()).await?;
@@ -138,9 +138,9 @@ async fn drop_deadlines_of_deleted_keys(
     Ok(())
 }
 
-fn to_mutation(target: &Target<'_>, key: Key, change: Change, now: u64) -> Mutation {
+fn to_mutation(key: Key, change: Change, now: u64) -> Mutation {
     let ttl = |deadline: Option<u64>| {
-        deadline.map(|at| target.ttl_for(Duration::from_millis(at.saturating_sub(now))))
+        deadline.map(|at| held_ttl(Duration::from_millis(at.saturating_sub(now))))
     };
     match change {
         Change::Put(value, deadline) => Mutation::put(key, value, ttl(deadline)),

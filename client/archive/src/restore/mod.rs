@@ -137,7 +137,7 @@ pub async fn restore<O: Origin>(
     }
     written?;
     expected.verify(target).await?;
-    let is_whole = mirror::promote_copy(target).await?;
+    let is_whole = mirror::promote_copy(target, None).await?;
     if reader.has_found_record {
         // The record stays, so that no backup of this database displaces a whole one.
         return Err(Error::from(RestoreError::IncompleteRestore).into());

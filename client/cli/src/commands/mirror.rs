@@ -5,16 +5,16 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
+use serde_json::{Value, json};
 use trandb_archive::{
-    Comparison, Error, MirrorError, MirrorProgress, MirrorState, StartOver, Time,
+    Comparison, Error, MirrorError, MirrorProgress, MirrorState, StartOver, Survey, Time,
 };
 use trandb_client::{Client, Endpoint};
 
 use super::following::{Following, Lag, future_warning, lag_seconds, with_lag};
 use crate::{
     context::Context,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, is_full},
     io::{
         interrupt::Interrupt,
         output::Output,
@@ -30,6 +30,7 @@ use crate::{
 pub(crate) const AFTER_HELP: &str = "\
 Examples:
   trandb --endpoint main:8080 mirror --to standby:8080            runs until it is stopped
+  trandb --endpoint main:8080 mirror --to standby:8080 --dry-run  shows what a new full copy would do
   trandb --endpoint standby:8080 mirror status
   trandb --endpoint standby:8080 mirror status --source main:8080
   trandb --endpoint standby:8080 mirror promote                   before clients switch over";
@@ -53,6 +54,9 @@ pub(crate) struct Mirror {
     /// code
     #[arg(long, value_name = "CODE", requires = "start_over")]
     confirm: Option<String>,
+    /// Print how many keys a new full copy would write and delete, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     /// File with the token for the mirror. The source's credentials are never sent to the mirror
     #[arg(long, value_name = "FILE")]
     to_token_file: Option<PathBuf>,
@@ -94,16 +98,17 @@ enum MirrorCommand {
     /// Print which moment of the source the mirror holds
     ///
     /// Give the mirror's address in --endpoint. The exit code is 5 while the mirror holds no consistent copy, and 4 if
-    /// the mirror has lost data.
+    /// the mirror may differ from its source, has lost its claim, or is partly promoted.
     Status {
         #[command(flatten)]
         source: Source,
     },
     /// Turn the mirror into an independent database
     ///
-    /// Give the mirror's address in --endpoint. Mirroring ends, and keys with a time to live begin to expire.
+    /// Give the mirror's address in --endpoint. Mirroring ends, clients can write the keys, and keys with a time to
+    /// live begin to expire.
     Promote {
-        /// Promote the mirror even if its copy is not consistent, or if it may have lost data
+        /// Promote the mirror even if its copy is not consistent, or if it may differ from its source
         #[arg(long, conflicts_with = "source")]
         yes: bool,
         /// Promote a mirror that has lost its state, which is the key trandb/mirror. Its remaining keys with a time to
@@ -187,7 +192,7 @@ impl Source {
             ),
             count => (
                 count,
-                "the mirror has lost data, a client has written to it, or an outage has shifted times to live, which a running mirror corrects",
+                "the mirror has lost data, a client has written to it while it had no claim, or an outage has shifted times to live, which a running mirror corrects",
             ),
         };
         let what = format!(
@@ -214,7 +219,7 @@ fn connect(
 /// Converts an error of a subcommand, whose mirror is at --endpoint.
 fn own_failure(error: Error) -> Failure {
     match error {
-        Error::Target(error) => error.into(),
+        Error::Target(error) if !is_full(&error) => error.into(),
         error => error.into(),
     }
 }
@@ -248,6 +253,9 @@ async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<
         options.prefix.clone(),
         start_over,
     );
+    if options.dry_run {
+        return dry_run(context, &mirror).await;
+    }
     let metric = "trandb_mirror_timestamp_seconds";
     let lag = Lag::new(
         &options.following,
@@ -259,23 +267,18 @@ async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<
         MirrorProgress::Reached(time) => lag.reached(time),
         MirrorProgress::TargetLostData => {
             lag.reset();
-            lag.say(
-                "target_lost_data",
-                "the target has lost data, or a shard of it was recovered",
-            );
+            lag.say("target_lost_data", "the target has lost its data");
         }
-        MirrorProgress::Postponing => lag.say(
-            "postponing",
-            "until the target is upgraded, its keys show times to live that are 50 years too long",
-        ),
-        MirrorProgress::Copying {
+        MirrorProgress::Copying(Survey {
             deleted: 0,
             overwritten: 0,
-        } => lag.say("copying", "copying all keys"),
-        MirrorProgress::Copying {
+            ..
+        }) => lag.say("copying", "copying all keys"),
+        MirrorProgress::Copying(Survey {
             deleted,
             overwritten,
-        } => {
+            ..
+        }) => {
             lag.reset();
             let (deleted, overwritten) = (format_key_count(deleted), format_key_count(overwritten));
             lag.say("copying", &format!("copying all keys: this overwrites {overwritten}, and deletes {deleted} that the source lacks"));
@@ -285,11 +288,37 @@ async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<
         .await
 }
 
+async fn dry_run(context: &Context, mirror: &trandb_archive::Mirror) -> Result<(), Failure> {
+    Interrupt::exit_at_a_signal()?;
+    let (survey, refusal) = mirror.dry_run().await?;
+    let mut line = json!({ "added": survey.added, "overwritten": survey.overwritten, "deleted": survey.deleted });
+    let [added, overwritten, deleted] =
+        [survey.added, survey.overwritten, survey.deleted].map(format_key_count);
+    let mut text = vec![format!(
+        "a full copy would add {added}, overwrite {overwritten}, and delete {deleted}"
+    )];
+    if let Some(MirrorError::Unconfirmed { why, code, .. }) = refusal {
+        text.push(format!(
+            "the target may have the last copy of its keys: {why}"
+        ));
+        text.push(format!("the copy needs --start-over --confirm {code}"));
+        (line["risk"], line["confirm"]) = (why.into(), code.into());
+    }
+    print(context, &line, &text)
+}
+
 async fn status(context: &Context, global: &Global, source: &Source) -> Result<(), Failure> {
-    let time = MirrorState::check(&context.client)
+    let state = MirrorState::check(&context.client)
         .await
-        .map_err(own_failure)?
-        .time();
+        .map_err(|error| match error {
+            Error::Mirror(MirrorError::Promoted) => Failure::new(
+                Exit::Refused,
+                "the promotion of this mirror is unfinished, so only some of its keys expire",
+            )
+            .with_hint("`trandb mirror promote` completes it"),
+            error => own_failure(error),
+        })?;
+    let time = state.time();
     if let Some(warning) = future_warning(time) {
         return Err(Failure::new(
             Exit::RetryLater,
@@ -297,12 +326,17 @@ async fn status(context: &Context, global: &Global, source: &Source) -> Result<(
         ));
     }
     let comparison = source.compare(context, global, true).await?;
-    print(
-        context,
+    let (mut line, mut text) = describe(
         "the mirror holds the source as of",
         time,
         comparison.as_ref(),
-    )
+    );
+    line["claim"] = json!(state.claim());
+    text.push(match state.claim() {
+        Some(id) => format!("the claim {id} keeps clients from writing its keys"),
+        None => "it has no claim, so clients can write its keys: upgrade it, and restart `trandb mirror`".to_owned(),
+    });
+    print(context, &line, &text)
 }
 
 async fn promote(
@@ -318,18 +352,16 @@ async fn promote(
         promoted = trandb_archive::promote(&context.client, yes) => promoted,
     };
     let time = promoted.map_err(|error| match error {
-        Error::Mirror(
-            MirrorError::Incomplete | MirrorError::TargetRecovered | MirrorError::ForeignState,
-        ) => Failure::new(Exit::Refused, error.to_string())
+        Error::Mirror(MirrorError::Incomplete) => Failure::new(Exit::Refused, error.to_string())
             .with_hint("let the mirror go on, or accept that with --yes"),
         error => own_failure(error),
     })?;
-    print(
-        context,
+    let (line, text) = describe(
         "promoted: the database holds the source as of",
         time,
         comparison.as_ref(),
-    )
+    );
+    print(context, &line, &text)
 }
 
 async fn promote_without_state(context: &Context) -> Result<(), Failure> {
@@ -347,28 +379,26 @@ async fn promote_without_state(context: &Context) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print(
-    context: &Context,
-    phrase: &str,
-    time: Time,
-    comparison: Option<&Comparison>,
-) -> Result<(), Failure> {
+/// Returns a moment as JSON, and as lines of text.
+fn describe(phrase: &str, time: Time, comparison: Option<&Comparison>) -> (Value, Vec<String>) {
+    let mut line = json!({ "time": time.to_string(), "lag_seconds": lag_seconds(time) });
+    let mut text = vec![format!("{phrase} {}", with_lag(time))];
+    if let Some(Comparison { equal, lagging, .. }) = comparison {
+        (line["equal"], line["lagging"]) = ((*equal).into(), (*lagging).into());
+        let equal = format_key_count(*equal);
+        text.push(format!(
+            "compared with the source: {equal} equal, {lagging} changed there since"
+        ));
+    }
+    (line, text)
+}
+
+fn print(context: &Context, line: &Value, text: &[String]) -> Result<(), Failure> {
     let mut output = Output::stdout();
     if context.json {
-        let mut line = json!({ "time": time.to_string(), "lag_seconds": lag_seconds(time) });
-        if let Some(Comparison { equal, lagging, .. }) = comparison {
-            (line["equal"], line["lagging"]) = ((*equal).into(), (*lagging).into());
-        }
-        output.write(&as_json(&line)?)?;
+        output.write(&as_json(line)?)?;
     } else {
-        output.write(format!("{phrase} {}\n", with_lag(time)).as_bytes())?;
-        if let Some(Comparison { equal, lagging, .. }) = comparison {
-            let equal = format_key_count(*equal);
-            output.write(
-                format!("compared with the source: {equal} equal, {lagging} changed there since\n")
-                    .as_bytes(),
-            )?;
-        }
+        output.write((text.join("\n") + "\n").as_bytes())?;
     }
     output.finish()
 }

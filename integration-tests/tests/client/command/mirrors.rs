@@ -5,11 +5,13 @@ use std::fs;
 use serde_json::json;
 use trandb_integration_tests::{TEST_TIMEOUT, eventually, process::cli_command};
 use trandb_processes::{ChildProcess, Signal, redirect_output};
+use trandb_server::TestServer;
 
 use super::{
-    Shell, file, json,
+    Shell, file, json, records,
     repairs::{backup_of, restore},
 };
+use crate::client::copies::standby::{put, tamper};
 
 /// Runs a mirror until it is refused, or until it holds a moment and then gets SIGTERM. Returns what it has printed.
 async fn mirror(source: &Shell, target: &Shell, options: &str, code: i32) -> String {
@@ -43,16 +45,23 @@ async fn lag_fails_only_the_promotion_and_a_difference_also_the_status() {
     assert_eq!(target.code(&compared("promote")), Some(3));
     assert_eq!(target.code(&(compared("promote") + " --yes")), Some(2));
 
-    target.ok("put p/c 1");
+    let ran = target.feed("put p/c 1", "");
+    let claim = status["claim"].as_str().expect("an id");
+    assert!(ran.code == Some(4) && ran.stderr.contains(claim), "{ran:?}");
+    target.ok("put own 2");
+    tamper(&target.0.client(), put("p/c", "1")).await;
     let ran = target.feed(&compared("status"), "");
     assert!(ran.code == Some(3) && ran.stderr.contains("p/c"), "{ran:?}");
     for other in ["", "--prefix p/a", "--prefix p --start-over"] {
         mirror(&source, &target, other, 4).await;
     }
-    let refusal = mirror(&source, &target, "--prefix p/ --start-over", 4).await;
-    let (_, code) = refusal.split_once("--confirm ").expect(&refusal);
-    let options = format!("--prefix p/ --start-over --confirm {}", &code[..8]);
-    let printed = mirror(&source, &target, &options, 143).await;
+    let dry_run = format!(
+        "mirror --json --to {} --prefix p/ --dry-run",
+        target.0.address()
+    );
+    let expected = json!({ "added": 0, "overwritten": 2, "deleted": 1 });
+    assert_eq!(json(&source.ok(&dry_run)), expected);
+    let printed = mirror(&source, &target, "--prefix p/ --start-over", 143).await;
     let counts = "overwrites 2 keys, and deletes 1 key ";
     assert!(printed.contains(counts), "{printed}");
     target.ok(&compared("promote"));
@@ -78,6 +87,8 @@ async fn code_confirms_one_copy_over_the_present_keys() {
         target.ok(write);
         options = confirmation(&options).await;
     }
+    let dry_run = source.ok(&format!("mirror --to {} --dry-run", target.0.address()));
+    assert!(dry_run.ends_with(&options), "{dry_run}");
     assert_eq!(target.ok("get --prefix="), "a\t1\nz\t2");
     mirror(&source, &target, &options, 143).await;
     assert_eq!(target.ok("list"), "a\ntrandb/mirror");
@@ -87,6 +98,15 @@ async fn code_confirms_one_copy_over_the_present_keys() {
     assert_eq!(target.code(&promote), Some(4));
     target.ok("mirror promote");
     confirmation(&options).await;
+
+    let full = TestServer::builder().memory_limit(5 << 20).start();
+    let large = records("large/", 0..6, &"v".repeat(1 << 20));
+    assert_eq!(source.feed("import", &large).code, Some(0));
+    let refusal = mirror(&source, &Shell(full.expect("a server")), "", 4).await;
+    assert!(
+        refusal.contains("--memory-limit") && !refusal.contains("Delete"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -98,6 +118,7 @@ fn mirror_without_a_moment_is_accepted_only_on_demand() {
         ("is_source_incomplete", json!(true), 5),
         ("is_source_being_restored", json!(true), 5),
         ("target", foreign, 4),
+        ("claim", json!("0000000000000001"), 4),
     ] {
         let (target, spare) = (Shell::with(["a"]), Shell::with([""; 0]));
         let mut state = json!({ "key_prefix": "", "cursor": "any", "time": 0 });
@@ -121,6 +142,15 @@ fn mirror_without_a_moment_is_accepted_only_on_demand() {
         assert_eq!(codes, [status, 4, status, 0, 4].map(Some), "{field}");
         assert_eq!(target.ok("list"), "a", "{field}");
     }
+
+    let target = Shell::with(["a"]);
+    target.ok(r#"put trandb/mirror {"prefix":"","cursor":"any","time":0,"promoted_through":"a"}"#);
+    let ran = target.feed("mirror status", "");
+    assert!(
+        ran.code == Some(4) && ran.stderr.contains("unfinished"),
+        "{ran:?}"
+    );
+    target.ok("mirror promote");
 }
 
 #[test]

@@ -12,12 +12,13 @@ use trandb_archive::{
     restore,
 };
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{Client, Ttl};
+use trandb_client::{Client, Key, Mutation, Ttl};
 
 use super::{
     Seen,
     followed::{Followed, KEEP, read},
     site::{Loss, Site, TrueClock},
+    standby::{delete, put, tamper},
 };
 
 const FIFTY_YEARS: Duration = Duration::from_hours(50 * 365 * 24);
@@ -140,10 +141,7 @@ async fn promoted_prefix_stays_promoted_when_it_is_empty() {
     target.client().delete("jobs/1").await.expect("deleted");
     let refusal = run_for(&mirror_of_jobs(&source, &target), 2).await;
     assert!(
-        matches!(
-            refusal,
-            Some(Error::Mirror(MirrorError::Unconfirmed { .. }))
-        ),
+        matches!(refusal, Some(Error::Mirror(MirrorError::Promoted))),
         "{refusal:?}"
     );
     assert!(matches!(
@@ -187,7 +185,7 @@ async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
         .await;
     let refusal = MirrorState::check(&target.client()).await;
     assert!(
-        matches!(refusal, Err(Error::Mirror(MirrorError::TargetRecovered))),
+        matches!(refusal, Err(Error::Mirror(MirrorError::Diverged(_)))),
         "{refusal:?}"
     );
 }
@@ -281,10 +279,17 @@ async fn promotion_without_a_state_keeps_the_true_time_of_each_key() {
             let put = in_source.put(time.to_string(), "v").ttl(seconds(time));
             put.await.expect("written");
         }
-        let mut running = mirror(&source, &target);
-        sleep(seconds(2)).await;
-        running.shutdown().await;
-        in_target.delete(STATE_KEY).await.expect("deleted");
+        if can_hold {
+            let mut running = mirror(&source, &target);
+            sleep(seconds(2)).await;
+            running.shutdown().await;
+            tamper(&in_target, delete(STATE_KEY)).await;
+        } else {
+            for time in times {
+                let put = in_target.put(time.to_string(), "v");
+                put.ttl(FIFTY_YEARS + seconds(time)).await.expect("written");
+            }
+        }
         // The source has never been a mirror.
         for client in [&in_target, &in_source] {
             release_keys(client).await.expect("released");
@@ -439,11 +444,14 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
     let mut running = mirror(&source, &target);
     sleep(seconds(2)).await;
     running.shutdown().await;
-    target
-        .client()
-        .set_ttl("lock", seconds(500))
-        .await
-        .expect("written");
+    let shift = async |time| {
+        let (key, ttl) = (
+            Key::new("lock").expect("legal"),
+            Some(Ttl::rounded_up(seconds(time))),
+        );
+        tamper(&target.client(), Mutation::SetTtl { key, ttl }).await;
+    };
+    shift(500).await;
     for number in 0..2_100 {
         source
             .client()
@@ -456,11 +464,7 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
     assert!(ttl(&target.client(), "lock").await > 590);
 
     // The next sweep needs no occasion.
-    target
-        .client()
-        .set_ttl("lock", seconds(900))
-        .await
-        .expect("written");
+    shift(900).await;
     sleep(seconds(20)).await;
     assert!(ttl(&target.client(), "lock").await < 600);
 
@@ -612,6 +616,7 @@ async fn mirror_of_the_last_release_goes_on_with_true_times() {
 #[tokio::test(start_paused = true)]
 async fn mirror_of_the_last_release_is_promoted() {
     let (_, target) = mirror_of_the_last_release(TrueClock::start()).await;
+    target.set_can_hold(false);
     promote(&target.client(), false).await.expect("promoted");
     assert!((590..=600).contains(&ttl(&target.client(), "lock").await));
 }
@@ -659,7 +664,7 @@ async fn keys_of_a_mirror_without_its_state_can_be_released() {
     let mut running = mirror(&source, &target);
     sleep(seconds(2)).await;
     running.shutdown().await;
-    target.client().delete(STATE_KEY).await.expect("deleted");
+    tamper(&target.client(), delete(STATE_KEY)).await;
     release_keys(&target.client()).await.expect("released");
     sleep(seconds(10)).await;
     assert_eq!(target.client().list("").await.expect("a page").keys, []);
@@ -696,7 +701,7 @@ async fn copies_of_a_state_mislead_no_mirror() {
         .expect("a task")
         .expect("no panic");
     assert!(
-        matches!(refused, Err(Error::Mirror(MirrorError::ForeignState))),
+        matches!(refused, Err(Error::Mirror(MirrorError::Diverged(_)))),
         "{refused:?}"
     );
 
@@ -714,11 +719,7 @@ async fn copies_of_a_state_mislead_no_mirror() {
     // The first mirror begins a new copy.
     let mut state: serde_json::Value = serde_json::from_slice(&state).expect("JSON");
     state["cursor"] = serde_json::Value::Null;
-    first
-        .client()
-        .put(STATE_KEY, state.to_string())
-        .await
-        .expect("written");
+    tamper(&first.client(), put(STATE_KEY, &state.to_string())).await;
     sleep(seconds(2)).await;
     let status = MirrorState::check(&second.client()).await;
     assert!(

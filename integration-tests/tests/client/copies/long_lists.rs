@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use trandb_archive::{Error, Mirror, MirrorError, StartOver, compare, promote, restore};
+use trandb_archive::{Mirror, StartOver, compare, promote, restore};
 use trandb_client::Client;
 
 use super::{
@@ -11,6 +11,7 @@ use super::{
     followed::Followed,
     site::{Loss, Site, TrueClock},
     source::{Keys, assert_same, fill, keys_of},
+    standby::{put, tamper},
 };
 
 /// More than a page of a listing, and more than a transaction.
@@ -47,7 +48,7 @@ async fn every_tool_reaches_the_last_page() {
         .expect("restored");
     assert_has(&restored.client(), &keys).await;
 
-    to.put("y", "of an intruder").await.expect("written");
+    tamper(&to, put("y", "damaged")).await;
     let compared = compare(&from, &to, pending())
         .await
         .expect("compared")
@@ -63,16 +64,7 @@ async fn every_tool_reaches_the_last_page() {
             fill(client, &keys, clock.now()).await;
         })
         .await;
-    let unconfirmed = Some(StartOver::default());
-    let unconfirmed = Mirror::new(source.client(), to.clone(), String::new(), unconfirmed);
-    let ended = unconfirmed
-        .run(&|_| {}, sleep(Duration::from_secs(3)))
-        .await;
-    let Err(Error::Mirror(MirrorError::Unconfirmed { code, .. })) = ended else {
-        panic!("the intruder's key needs a confirmation: {ended:?}");
-    };
-    let confirmation = Some(code);
-    mirror(Some(StartOver { confirmation })).await;
+    mirror(Some(StartOver::default())).await;
     assert_has(&to, &keys).await;
 
     promote(&to, false).await.expect("promoted");

@@ -7,11 +7,15 @@ use tokio::{task::JoinSet, time::sleep};
 use trandb_archive::{
     Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, compare, promote,
 };
+use trandb_client::{
+    Key, Mutation, Reason, TransactionOps, Ttl, Value, claim::ClaimAction, predicate::Predicates,
+};
 
 use super::{
     Seen,
     site::{Fuse, Loss, Site, TrueClock},
     source::{Keys, Source, assert_same, fill, keys_of, serial, values},
+    standby::{delete, put, tamper},
 };
 
 pub(super) struct Mirrored {
@@ -109,19 +113,7 @@ impl Mirrored {
 
     /// Checks that the target has caught up, or that it has kept its keys for a good reason.
     pub(super) async fn check(&mut self, source: &Source) {
-        let mut refusal = self.settle(&source.site).await;
-        // The source has deleted keys, and the operator knows that no client has written them to the target.
-        if let (
-            None,
-            Some(flags),
-            Some(MirrorError::Unconfirmed {
-                code, deleted: 1.., ..
-            }),
-        ) = (&self.last_copy, &mut self.start_over, &refusal)
-        {
-            flags.confirmation = Some(code.clone());
-            refusal = self.settle(&source.site).await;
-        }
+        let refusal = self.settle(&source.site).await;
         self.check_moment(source).await;
         match (&self.last_copy, refusal) {
             (Some(kept), refusal) => {
@@ -145,6 +137,11 @@ impl Mirrored {
                     .await
                     .expect("a moment");
                 assert_same(&self.keys().await, source.present());
+                let written = self.target.client().put("intruder", "v").await;
+                assert_eq!(
+                    written.expect_err("claimed").reason(),
+                    Some(Reason::Claimed)
+                );
                 self.has_gap = false;
             }
         }
@@ -158,7 +155,6 @@ impl Mirrored {
     /// Restarts the mirror with `--start-over`. If that is refused, the operator `confirms` it or leaves it so.
     pub(super) async fn start_over(&mut self, source: &Source, confirms: bool) {
         self.kill().await;
-        self.check_keeps_key_of_a_client(source).await;
         self.start_over.get_or_insert_default();
         if let Some(MirrorError::Unconfirmed { code, .. }) = self.settle(&source.site).await
             && self.last_copy.is_some()
@@ -171,27 +167,25 @@ impl Mirrored {
         }
     }
 
-    /// Checks that `--start-over` deletes no key unasked that a client has written to a complete mirror.
-    async fn check_keeps_key_of_a_client(&self, source: &Source) {
+    /// Ends the claim, and lets a client write to the target.
+    pub(super) async fn end_claim(&mut self) {
         let client = self.target.client();
-        if MirrorState::check(&client).await.is_err() {
-            return;
+        for claim in client.list_claims().await.expect("a list") {
+            client.end_claim(&claim).await.expect("ended");
         }
-        client.put("intruder", "v").await.expect("written");
-        let flags = Some(StartOver::default());
-        let mirror = Mirror::new(source.site.client(), client.clone(), String::new(), flags);
-        let ended = mirror.run(&|_| {}, sleep(Duration::from_secs(2))).await;
-        let kept = client.get("intruder").await.expect("read");
-        assert!(kept.is_some(), "a client's key is lost: {ended:?}");
-        client.delete("intruder").await.expect("deleted");
+        client.put("own", "write").await.expect("written");
+        self.become_last_copy().await;
     }
 
     /// Checks that `code` is refused while the target has a newer key, in any shard and with a time to live.
     async fn check_code_covers_no_later_write(&self, source: &Source, code: &str) {
         let client = self.target.client();
         for key in (0..6).map(|number| format!("late{number}")) {
-            let put = client.put(&key, "v").ttl(Duration::from_hours(24));
-            put.await.expect("written");
+            let (name, ttl) = (
+                Key::new(&key).expect("legal"),
+                Ttl::rounded_up(Duration::from_hours(24)),
+            );
+            tamper(&client, Mutation::put(name, Value::default(), Some(ttl))).await;
             let confirmation = Some(code.to_owned());
             let mirror = Mirror::new(
                 source.site.client(),
@@ -204,7 +198,7 @@ impl Mirrored {
                 matches!(ended, Err(Error::Mirror(MirrorError::Unconfirmed { .. }))),
                 "an old code has confirmed the loss of {key}: {ended:?}"
             );
-            client.delete(&key).await.expect("deleted");
+            tamper(&client, delete(&key)).await;
         }
     }
 
@@ -218,16 +212,26 @@ impl Mirrored {
         self.last_copy.is_some() || self.has_gap
     }
 
-    /// Restarts the target with what `loss` leaves. The state of the mirror is among the keys that a shard keeps.
+    /// Restarts the target with what `loss` leaves. A recovery keeps the state of the mirror, and lists its claim.
     pub(super) async fn lose(&mut self, loss: Loss, rng: &mut Rng) {
         let (mut keys, client, now) = (self.keys().await, self.target.client(), self.clock.now());
         let state = client.get(STATE_KEY).await.expect("read");
+        let claim = client.list_claims().await.expect("a list").pop();
         keys.retain(|key, _| loss == Loss::Changes || key == "serial" || rng.bool());
         let refill = async |client: &trandb_client::Client| {
             if loss != Loss::All {
                 fill(client, &keys, now).await;
                 if let Some(state) = state {
                     client.put(STATE_KEY, state.value).await.expect("written");
+                }
+                if let Some(claim) = claim {
+                    let (nothing, mut predicates) =
+                        (TransactionOps::default(), Predicates::default());
+                    predicates.set_claim(claim, ClaimAction::Take);
+                    client
+                        .commit_under_new_id(&nothing, &predicates)
+                        .await
+                        .expect("claimed");
                 }
             }
         };
@@ -237,11 +241,9 @@ impl Mirrored {
                 .await
                 .expect_err("the loss shows");
         }
-        self.last_copy = self
-            .last_copy
-            .take()
-            .filter(|_| loss != Loss::All)
-            .map(|_| keys);
+        // The recovered shard may lack the claim, and have the writes of clients.
+        let is_last_copy = loss == Loss::Shard || loss != Loss::All && self.last_copy.is_some();
+        self.last_copy = is_last_copy.then_some(keys);
     }
 
     /// Promotes the target with interruptions, and lets a client write to it.
@@ -269,7 +271,7 @@ impl Mirrored {
         self.seen.add("promotion");
     }
 
-    /// Checks that a comparison finds the write of a client, and nothing else.
+    /// Checks that a comparison finds a surplus key, and nothing else.
     pub(super) async fn compare(&mut self, source: &mut Source, rng: &mut Rng) {
         if self.stands_still() {
             return;
@@ -281,9 +283,9 @@ impl Mirrored {
                 .expect("compared")
                 .expect("no stop")
         };
-        target.put("intruder", "v").await.expect("written");
+        tamper(&target, put("intruder", "v")).await;
         assert_eq!(compared().await.different, 1);
-        target.delete("intruder").await.expect("deleted");
+        tamper(&target, delete("intruder")).await;
         self.kill().await;
         source.write(rng).await;
         let comparison = compared().await;

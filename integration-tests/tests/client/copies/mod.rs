@@ -18,6 +18,7 @@ mod mirrored;
 mod restoring;
 mod site;
 mod source;
+pub(super) mod standby;
 
 use std::{
     collections::BTreeSet,
@@ -74,6 +75,8 @@ enum Event {
         confirms: bool,
     },
     Promotion,
+    /// An operator ends the claim of the mirror, and a client writes to it.
+    ClaimEnds,
     Comparison,
 }
 
@@ -103,6 +106,7 @@ impl Event {
                 confirms: rng.u8(..4) > 0,
             },
             20 => Self::Promotion,
+            _ if rng.bool() => Self::ClaimEnds,
             _ => Self::Comparison,
         }
     }
@@ -212,6 +216,7 @@ impl World {
                 }
             }
             Event::Promotion => self.mirrored.promote(&mut self.rng).await,
+            Event::ClaimEnds => self.mirrored.end_claim().await,
             Event::Comparison => self.mirrored.compare(&mut self.source, &mut self.rng).await,
         }
     }

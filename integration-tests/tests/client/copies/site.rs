@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use serde_json::{Value, json};
 use tokio::{
     sync::{Notify, watch},
@@ -74,7 +74,7 @@ struct State {
     runs: Vec<String>,
     /// Whether the server tells its steady time, which it does not before its upgrade.
     is_upgraded: bool,
-    /// Whether the server tells a protocol version with held keys.
+    /// Whether the server tells a protocol version with held keys, and lists claims.
     can_hold: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
@@ -274,10 +274,13 @@ impl Transport for Link {
     async fn send(
         &self,
         endpoint: &Endpoint,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
         let (Self(site, fuse), is_overview) = (self, request.uri().path() == "/cluster");
         fuse.step().await;
+        if request.uri().path() == "/claims" && !site.state().can_hold {
+            *request.uri_mut() = Uri::from_static("/unknown");
+        }
         let (path, delay) = site.state().delay;
         if request.uri().path() == path && !delay.is_zero() {
             tokio::time::sleep(delay).await;

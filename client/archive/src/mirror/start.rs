@@ -1,0 +1,256 @@
+//! What a mirror does at its start, and whenever one of its databases has changed.
+//!
+//! [`decide`] first refuses databases that cannot have this mirror. Then the target's [`Standing`] counts:
+//!
+//! | target | without `--start-over` | with `--start-over` |
+//! |---|---|---|
+//! | no mirror, without keys | copy | copy |
+//! | no mirror, with keys | refuse | copy |
+//! | promoted, or diverged | refuse | copy |
+//! | mirror within a full copy | copy | copy |
+//! | mirror of a replaced source | refuse | copy |
+//! | any other mirror | resume | copy |
+//!
+//! A copy deletes and overwrites keys. The first row that fits says whether it needs a confirmation:
+//!
+//! | facts | confirmation |
+//! |---|---|
+//! | the target was promoted | yes |
+//! | the target has no keys | no |
+//! | the mirror's claim has not covered the keys ever since they were copied | yes |
+//! | the source may have lost data since then, is being restored, or is empty | yes |
+//! | any other | no |
+//!
+//! The confirmation is a code for the reason and for the [fingerprint](Survey::fingerprint) of the data.
+
+use trandb_client::Key;
+
+use super::{StartOver, state::state_key};
+use crate::{database::Fate, digest::hash, error::MirrorError};
+
+/// The relation of a target to a mirror.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    NoMirror,
+    /// A promotion has begun or is complete.
+    Promoted,
+    /// The keys may be missing or written by clients, for this reason.
+    Diverged(&'static str),
+    Mirror {
+        /// Whether a copy of all keys is complete.
+        has_cursor: bool,
+        /// Whether the claim has covered the keys ever since their copy began.
+        is_exclusive: bool,
+    },
+}
+
+/// The facts that take few requests.
+#[derive(Debug, Clone)]
+pub(super) struct Facts {
+    pub(super) can_claim: bool,
+    pub(super) is_same_database: bool,
+    /// Whether the source is a mirror with [postponed](super::expiry) times to live within the prefix.
+    pub(super) source_postpones: bool,
+    /// The prefix that the target mirrors, if it differs from the requested prefix.
+    pub(super) other_prefix: Option<String>,
+    pub(super) standing: Standing,
+    /// The first key of the target with the prefix.
+    pub(super) first_key: Option<Key>,
+    /// The fate of the source since the target's keys were copied.
+    pub(super) source_fate: Fate,
+    pub(super) start_over: Option<StartOver>,
+}
+
+/// What a copy of all keys would do. It takes a listing of both databases.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The number of keys that only the source has.
+    pub added: u64,
+    /// The number of keys that both databases have.
+    pub overwritten: u64,
+    /// The number of keys that only the target has.
+    pub deleted: u64,
+    /// Whether a key of the target has a time to live.
+    pub(super) has_ttls: bool,
+    pub(super) is_source_being_restored: bool,
+    /// A hash of both databases' ids, and of the version of each key of the target. Any write or expiry changes it.
+    pub(super) fingerprint: u64,
+}
+
+/// The next step of a mirror.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    Resume,
+    /// Take a [`Survey`], and decide again.
+    Survey,
+    Copy,
+}
+
+/// Applies the tables of this module.
+pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, MirrorError> {
+    if !facts.can_claim {
+        return Err(MirrorError::TargetTooOld);
+    } else if facts.is_same_database {
+        return Err(MirrorError::SameDatabase);
+    } else if facts.source_postpones {
+        return Err(MirrorError::SourcePostpones);
+    } else if let Some(prefix) = &facts.other_prefix {
+        return Err(MirrorError::OtherPrefix(prefix.clone()));
+    }
+    match (facts.standing, &facts.first_key) {
+        _ if facts.start_over.is_some() => {}
+        (Standing::NoMirror, None) => {}
+        (Standing::NoMirror, Some(key)) => return Err(MirrorError::NotEmpty(key.clone())),
+        (Standing::Promoted, _) => return Err(MirrorError::Promoted),
+        (Standing::Diverged(why), _) => return Err(MirrorError::Diverged(why)),
+        (Standing::Mirror { has_cursor, .. }, _) if !has_cursor => {}
+        _ if facts.source_fate == Fate::Replaced => return Err(gap(facts.source_fate)),
+        _ => return Ok(Start::Resume),
+    }
+    let Some(survey) = survey else {
+        return Ok(Start::Survey);
+    };
+    let Some(why) = risk(facts, survey) else {
+        return Ok(Start::Copy);
+    };
+    let covered = format!("{why} {}", survey.fingerprint);
+    let code = format!("{:08x}", hash(&state_key(), covered.as_bytes()) >> 32);
+    let start_over = facts.start_over.as_ref();
+    let given = start_over.and_then(|flags| flags.confirmation.as_ref());
+    if given == Some(&code) {
+        return Ok(Start::Copy);
+    }
+    let expires = matches!(facts.standing, Standing::NoMirror | Standing::Promoted);
+    Err(MirrorError::Unconfirmed {
+        why,
+        deleted: survey.deleted,
+        overwritten: survey.overwritten,
+        code,
+        may_have_expired: given.is_some() && survey.has_ttls && expires,
+    })
+}
+
+/// The reason why a copy needs a confirmation.
+fn risk(facts: &Facts, survey: &Survey) -> Option<&'static str> {
+    match facts.standing {
+        Standing::Promoted => Some("the target was promoted"),
+        _ if survey.deleted + survey.overwritten == 0 => None,
+        Standing::NoMirror => Some("the target is no mirror of this prefix, or was promoted"),
+        Standing::Diverged(why) => Some(why),
+        Standing::Mirror { is_exclusive, .. } if !is_exclusive => {
+            Some("clients may have written to the mirror before it had a claim")
+        }
+        _ if facts.source_fate == Fate::Unknown => Some("the source is too old to have an id"),
+        _ if facts.source_fate != Fate::Kept => loss(facts.source_fate),
+        _ if survey.is_source_being_restored => Some("the source is being restored"),
+        _ if survey.added + survey.overwritten == 0 => Some("the source is empty"),
+        Standing::Mirror { .. } => None,
+    }
+}
+
+/// The refusal of a mirror whose source, with this fate, no longer has the changes after the cursor.
+pub(super) fn gap(source_fate: Fate) -> MirrorError {
+    loss(source_fate).map_or(MirrorError::Gap, MirrorError::SourceLostData)
+}
+
+fn loss(source_fate: Fate) -> Option<&'static str> {
+    match source_fate {
+        Fate::Replaced => Some("the source has lost all its data, or is another database"),
+        Fate::Recovered => Some("a shard of the source was recovered"),
+        Fate::Crashed => Some("the source has crashed, or was started from a copy of its data"),
+        Fate::Kept | Fate::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const OWN: Standing = mirror(true, true);
+    const OWN_WITHIN_A_COPY: Standing = mirror(false, true);
+
+    const fn mirror(has_cursor: bool, is_exclusive: bool) -> Standing {
+        Standing::Mirror {
+            has_cursor,
+            is_exclusive,
+        }
+    }
+
+    /// Every combination of facts, without a confirmation.
+    fn all_inputs() -> impl Iterator<Item = (Facts, Survey)> {
+        use Fate::{Crashed, Kept, Recovered, Replaced, Unknown};
+        use Standing::{Diverged, NoMirror, Promoted};
+        let mirrors = [
+            OWN,
+            OWN_WITHIN_A_COPY,
+            mirror(true, false),
+            mirror(false, false),
+        ];
+        let standings = [NoMirror, Promoted, Diverged("why")]
+            .into_iter()
+            .chain(mirrors);
+        let fates =
+            |standing| [Kept, Crashed, Recovered, Replaced, Unknown].map(|it| (standing, it));
+        standings
+            .flat_map(fates)
+            .flat_map(|(standing, source_fate)| {
+                (0..1 << 11).map(move |bits: u64| {
+                    let is = |bit: u8| (bits >> bit) & 1 == 1;
+                    let facts = Facts {
+                        can_claim: is(0),
+                        is_same_database: is(1),
+                        source_postpones: is(2),
+                        other_prefix: is(3).then(String::new),
+                        standing,
+                        first_key: is(4).then(state_key),
+                        source_fate,
+                        start_over: is(5).then(StartOver::default),
+                    };
+                    let survey = Survey {
+                        added: is(6).into(),
+                        overwritten: is(7).into(),
+                        deleted: is(8).into(),
+                        has_ttls: is(9),
+                        is_source_being_restored: is(10),
+                        fingerprint: 0,
+                    };
+                    (facts, survey)
+                })
+            })
+    }
+
+    #[test]
+    fn last_copy_is_replaced_only_with_the_code_for_its_data() {
+        let mut reasons = BTreeSet::new();
+        for (mut facts, mut survey) in all_inputs() {
+            let source_has_it_all = matches!(facts.standing, OWN | OWN_WITHIN_A_COPY)
+                && facts.source_fate == Fate::Kept
+                && !survey.is_source_being_restored
+                && survey.added + survey.overwritten > 0;
+            let may_be_last_copy = survey.overwritten + survey.deleted > 0 && !source_has_it_all;
+            assert_ne!(decide(&facts, None), Ok(Start::Copy));
+            match decide(&facts, Some(&survey)) {
+                Ok(Start::Copy) => assert!(!may_be_last_copy, "{facts:?} {survey:?}"),
+                Ok(_) => assert!(
+                    matches!(facts.standing, Standing::Mirror { has_cursor, .. } if has_cursor)
+                        && facts.source_fate != Fate::Replaced,
+                    "{facts:?}"
+                ),
+                Err(MirrorError::Unconfirmed { why, code, .. }) => {
+                    assert!(may_be_last_copy || facts.standing == Standing::Promoted);
+                    reasons.insert((code.clone(), why));
+                    let confirmation = Some(code);
+                    facts.start_over = Some(StartOver { confirmation });
+                    assert_eq!(decide(&facts, Some(&survey)), Ok(Start::Copy));
+                    survey.fingerprint += 1;
+                    decide(&facts, Some(&survey)).expect_err("a code for other data");
+                }
+                Err(_) => {}
+            }
+        }
+        let codes: BTreeSet<_> = reasons.iter().map(|(code, _)| code).collect();
+        assert_eq!([reasons.len(), codes.len()], [10; 2], "{reasons:?}");
+    }
+}

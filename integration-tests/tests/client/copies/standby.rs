@@ -1,0 +1,185 @@
+//! The claim of a mirror: when it is taken, withdrawn and ended.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::json;
+use tokio::time::sleep;
+use trandb_archive::{Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, promote};
+use trandb_client::{
+    Client, Key, Mutation, Reason, TransactionOps, Value, claim::ClaimAction, predicate::Predicates,
+};
+
+use super::site::{Fuse, Site, TrueClock};
+
+/// Commits `write` under the database's claim, if it has one. It stands for damage that no client can do.
+pub(crate) async fn tamper(client: &Client, write: Mutation) {
+    let mut predicates = Predicates::default();
+    if let Some(claim) = client.list_claims().await.expect("a list").pop() {
+        predicates.set_claim(claim, ClaimAction::Use);
+    }
+    let operations = TransactionOps {
+        writes: vec![write],
+        ..TransactionOps::default()
+    };
+    let committed = client.commit_under_new_id(&operations, &predicates).await;
+    committed.expect("committed");
+}
+
+pub(crate) fn put(key: &str, text: &str) -> Mutation {
+    let value = Value::try_from(text.as_bytes().to_vec()).expect("small");
+    Mutation::put(Key::new(key).expect("legal"), value, None)
+}
+
+pub(super) fn delete(key: &str) -> Mutation {
+    let key = Key::new(key).expect("legal");
+    Mutation::Delete { key }
+}
+
+/// A source with the key `k`, and an empty target.
+async fn sites() -> (Site, Site) {
+    let clock = TrueClock::start();
+    let source = Site::start("source", clock);
+    source.client().put("k", "v").await.expect("written");
+    (source, Site::start("standby", clock))
+}
+
+/// Runs a mirror for some seconds. Returns its refusal, if it has one.
+async fn run(source: &Site, target: Client, flags: Option<StartOver>) -> Option<MirrorError> {
+    let mirror = Mirror::new(source.client(), target, String::new(), flags);
+    match mirror.run(&|_| {}, sleep(Duration::from_secs(4))).await {
+        Ok(()) => None,
+        Err(Error::Mirror(refusal)) => Some(refusal),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// Returns the flags that confirm a copy, which must need that.
+async fn confirmation(source: &Site, target: &Site) -> StartOver {
+    match run(source, target.client(), Some(StartOver::default())).await {
+        Some(MirrorError::Unconfirmed { code, .. }) => StartOver {
+            confirmation: Some(code),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Tries to write the key `own`, and returns whether a claim has refused that.
+async fn is_claimed(target: &Site) -> bool {
+    let refusal = target.client().put("own", "v").await.err();
+    refusal.is_some_and(|error| error.reason() == Some(Reason::Claimed))
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_between_the_survey_and_the_claim_is_kept_and_no_claim_stays() {
+    let mut claims_of_the_dead = 0;
+    // With 0 steps the first process is not killed.
+    for (has_keys, steps) in (0..40).flat_map(|steps| [(false, steps), (true, steps)]) {
+        let ((source, target), fuse) = (sites().await, Arc::<Fuse>::default());
+        let (client, mut flags) = (target.client(), None);
+        if has_keys {
+            client.put("old", "v").await.expect("written");
+            flags = Some(confirmation(&source, &target).await);
+        }
+        target.delay("/transactions", Duration::from_secs(1));
+        fuse.arm(steps);
+        let first = fuse.guard(run(&source, target.client_with(&fuse), flags.clone()));
+        let (mut ended, ()) = tokio::join!(first, async {
+            sleep(Duration::from_millis(500)).await;
+            client.put("late", "v").await.expect("written");
+        });
+        if ended.is_none() {
+            claims_of_the_dead += client.list_claims().await.expect("a list").len();
+            ended = Some(run(&source, target.client(), flags).await);
+        }
+        assert!(ended.flatten().is_some(), "{steps}");
+        assert!(!is_claimed(&target).await, "{steps}");
+        let keys = client.list("").await.expect("a page").keys;
+        let keys: Vec<_> = keys
+            .iter()
+            .map(|it| it.key.as_str())
+            .filter(|it| *it != "old")
+            .collect();
+        assert_eq!(keys, ["late", "own"], "{steps}");
+    }
+    assert!(claims_of_the_dead > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_whose_claim_was_ended_needs_a_confirmation() {
+    let (source, target) = sites().await;
+    let client = target.client();
+    let (refusal, ()) = tokio::join!(run(&source, target.client(), None), async {
+        sleep(Duration::from_secs(2)).await;
+        let claims = client.list_claims().await.expect("a list");
+        client.end_claim(&claims[0]).await.expect("ended");
+    });
+    assert!(
+        matches!(refusal, Some(MirrorError::Diverged(_))),
+        "{refusal:?}"
+    );
+    MirrorState::check(&client).await.expect_err("no claim");
+    let flags = confirmation(&source, &target).await;
+    assert_eq!(run(&source, target.client(), Some(flags)).await, None);
+    assert!(is_claimed(&target).await);
+    promote(&client, false).await.expect("promoted");
+    assert!(!is_claimed(&target).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mirror_without_a_claim_gets_one_and_keeps_the_earlier_writes_of_clients() {
+    let (source, target) = sites().await;
+    let client = target.client();
+    assert_eq!(run(&source, target.client(), None).await, None);
+    let claims = client.list_claims().await.expect("a list");
+    client.end_claim(&claims[0]).await.expect("ended");
+    let state = client.get(STATE_KEY).await.expect("read").expect("a state");
+    let state: serde_json::Value = serde_json::from_slice(&state.value).expect("JSON");
+    let mut old = json!({ "key_prefix": "" });
+    for field in [
+        "cursor",
+        "time",
+        "has_true_ttls",
+        "source",
+        "target",
+        "writer",
+    ] {
+        old[field] = state[field].clone();
+    }
+    client
+        .put(STATE_KEY, old.to_string())
+        .await
+        .expect("written");
+    client.put("k", "of a client").await.expect("written");
+
+    assert_eq!(run(&source, target.client(), None).await, None);
+    assert!(is_claimed(&target).await);
+    let flags = confirmation(&source, &target).await;
+    for flags in [flags, StartOver::default()] {
+        assert_eq!(run(&source, target.client(), Some(flags)).await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn claim_without_a_state_ends_with_a_promotion() {
+    let (source, target) = sites().await;
+    assert_eq!(run(&source, target.client(), None).await, None);
+    tamper(&target.client(), delete(STATE_KEY)).await;
+    let refusal = run(&source, target.client(), None).await;
+    assert!(
+        matches!(refusal, Some(MirrorError::Diverged(_))),
+        "{refusal:?}"
+    );
+    promote(&target.client(), false)
+        .await
+        .expect_err("no state");
+    promote(&target.client(), true).await.expect("promoted");
+    assert!(!is_claimed(&target).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn target_without_claims_is_refused() {
+    let (source, target) = sites().await;
+    target.set_can_hold(false);
+    let refusal = run(&source, target.client(), None).await;
+    assert_eq!(refusal, Some(MirrorError::TargetTooOld));
+}
