@@ -38,7 +38,7 @@ mod source;
 mod time;
 
 pub use self::{
-    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, NamedChain, Period, Verified},
+    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, Period, Verified, backup_time},
     blocks::groups,
     database::Place,
     error::{Error, MirrorError, RestoreError},
@@ -47,6 +47,6 @@ pub use self::{
         Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, compare,
         is_bookkeeping, promote, release_keys,
     },
-    restore::{Origin, RestoreRecord, restore},
+    restore::{Origin, RestoreRecord, claims_of, rehearse_restore, restore},
     time::{CLOCK_SKEW_MAX, Time},
 };

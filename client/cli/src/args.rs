@@ -30,7 +30,7 @@ Exit codes:
     1  the key has no value; verify: an anomaly
     2  the command line is not understood; verify: no verdict
     3  a condition failed (--if-version, --if-absent, --session, --no-wait, check): nothing is written
-    4  the request is illegal or not permitted: nothing is written
+    4  the request is illegal or not permitted: nothing is written; --json gives a code or a reason
     5  the server is unreachable or busy, retry later: nothing is written
     6  the outcome is unknown: read the key before you write it again
     7  a local file, standard input or output cannot be read or written

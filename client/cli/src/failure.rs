@@ -94,6 +94,50 @@ impl Exit {
     }
 }
 
+/// The reason for a refusal of the command itself. All of them have one exit code, and JSON tells them apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// A flag does not fit the file or the database.
+    WrongFlag,
+    /// The command would destroy data that may exist nowhere else.
+    LastCopy,
+    /// Several states could be meant, and the user must name one.
+    ChoiceNeeded,
+    /// The directory has no backup, or none of that time.
+    NoBackup,
+    /// A file is damaged, missing, or of another format.
+    InvalidBackup,
+    /// The backup is intact, but may lack keys.
+    IncompleteBackup,
+    /// The archive belongs to another database.
+    OtherDatabase,
+}
+
+impl Refusal {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::WrongFlag => "wrong_flag",
+            Self::LastCopy => "last_copy",
+            Self::ChoiceNeeded => "choice_needed",
+            Self::NoBackup => "no_backup",
+            Self::InvalidBackup => "invalid_backup",
+            Self::IncompleteBackup => "incomplete_backup",
+            Self::OtherDatabase => "other_database",
+        }
+    }
+
+    fn of(error: &trandb_archive::Error) -> Option<Self> {
+        use trandb_archive::Error;
+        Some(match error {
+            Error::Ambiguous { .. } => Self::ChoiceNeeded,
+            Error::Empty(_) | Error::NotCovered { .. } => Self::NoBackup,
+            Error::Invalid { .. } | Error::Missing(_) | Error::Cut(_) => Self::InvalidBackup,
+            Error::OtherDatabase { .. } => Self::OtherDatabase,
+            _ => return None,
+        })
+    }
+}
+
 /// The outcome of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -116,6 +160,7 @@ pub struct Failure {
     problem: Option<Box<ServerError>>,
     /// The finer cause of the server's error.
     reason: Option<Reason>,
+    refusal: Option<Refusal>,
     /// The outcome, if the exit code does not imply it.
     outcome: Option<Outcome>,
     /// The line of an import that failed.
@@ -149,6 +194,7 @@ impl Failure {
             hint: None,
             problem: None,
             reason: None,
+            refusal: None,
             outcome: match exit {
                 Exit::KeyNotFound | Exit::Conflict | Exit::Refused | Exit::RetryLater => {
                     Some(Outcome::NotCommitted)
@@ -168,6 +214,17 @@ impl Failure {
             },
             line: None,
         }
+    }
+
+    pub(crate) fn refused(refusal: Refusal, message: impl Into<String>) -> Self {
+        Self {
+            refusal: Some(refusal),
+            ..Self::new(Exit::Refused, message)
+        }
+    }
+
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.refusal
     }
 
     /// Creates the failure of a local file or stream. `doing` names the action: "cannot write to
@@ -317,7 +374,7 @@ impl Failure {
         };
         JsonFailure {
             what,
-            reason: self.reason.map(Reason::as_str),
+            reason: (self.reason.map(Reason::as_str)).or(self.refusal.map(Refusal::as_str)),
             exit_code: self.exit.code(),
             line: self.line,
             hint: self.hint.as_deref(),
@@ -382,7 +439,7 @@ impl From<trandb_client::Error> for Failure {
 
 impl From<trandb_archive::Error> for Failure {
     fn from(error: trandb_archive::Error) -> Self {
-        use trandb_archive::{Error, MirrorError, RestoreError};
+        use trandb_archive::{Error, MirrorError};
         match error {
             Error::Database(error) => error.into(),
             Error::Target(error) => Self {
@@ -390,9 +447,6 @@ impl From<trandb_archive::Error> for Failure {
                 ..error.into()
             },
             Error::Io { ref source, .. } => Self::local(error.to_string(), source),
-            Error::Restore(RestoreError::InvalidBlock(_)) => {
-                Self::new(Exit::Refused, error.to_string())
-            }
             Error::Restore(error) => {
                 Self::new(Exit::Conflict, error.to_string()).with_hint(restore_hint(&error))
             }
@@ -407,7 +461,10 @@ impl From<trandb_archive::Error> for Failure {
                 "each write or expiry in the target changes the code. If its keys keep expiring, save them, and \
                  delete them there with `trandb delete`",
             ),
-            error => Self::new(Exit::Refused, error.to_string()),
+            error => Self {
+                refusal: Refusal::of(&error),
+                ..Self::new(Exit::Refused, error.to_string())
+            },
         }
     }
 }
@@ -416,7 +473,7 @@ fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
     use trandb_archive::RestoreError;
     match error {
         RestoreError::NotEmpty(_) => {
-            "restore into an empty one, repair a part with --prefix, or continue an interrupted restore with --resume"
+            "restore into an empty one, repair a part with --prefix, or add --resume if this is an interrupted restore"
         }
         RestoreError::IncompleteMirror => {
             "a restore has written all that it has, and `trandb mirror promote --yes` accepts that"
@@ -424,12 +481,12 @@ fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
         RestoreError::IncompleteRestore => {
             "a restore has written all that it has, and `trandb delete trandb/restore` accepts that"
         }
-        RestoreError::Unfinished(_) => "--resume continues it",
         RestoreError::OtherOrigin(_) => {
-            "name the same backup, and leave --at out; or restore into an empty database"
+            "to continue it, name the same backup, and leave --at out; or restore into an empty database"
         }
-        RestoreError::Differs { .. } | RestoreError::Overtaken => {
-            "keep clients away until a restore is complete. --resume writes the missing keys, and compares again"
+        RestoreError::Overtaken => "unless another restore is running, repeat the command",
+        RestoreError::Differs { .. } => {
+            "repeat the command to write missing keys and compare again, or restore into an empty database"
         }
         _ => "restore into an empty one",
     }

@@ -123,7 +123,8 @@ async fn follower_continues_after_its_death() {
     let servers = Servers::start();
     servers.ok(&servers.at_secured("put copied 1"));
     let follow = servers.at_secured("backup --follow @backups");
-    servers.spawn(&follow, "saved all changes").await.kill();
+    let first = format!("{follow} --keep 72h");
+    servers.spawn(&first, "saved all changes").await.kill();
     servers.ok(&servers.at_secured("put missed 2"));
     let written = Time(Time::now().0 + 250);
 
@@ -135,6 +136,8 @@ async fn follower_continues_after_its_death() {
     .await;
     follower.signal(Signal::SIGINT).expect("our own child");
     assert_eq!(exit_code(follower), Some(130));
+    let kept = archive.retention().expect("readable");
+    assert_eq!(kept, Some(std::time::Duration::from_hours(72)));
     servers.ok("restore @backups");
     assert_eq!(servers.ok("list"), "copied\nmissed");
 }

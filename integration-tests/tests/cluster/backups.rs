@@ -130,10 +130,14 @@ async fn interrupted_restore_resumes() {
         &["restore", "-"],
         File::open(half).expect("readable"),
     );
-    assert!(piped.stderr.contains("--resume"), "{}", piped.stderr);
+    assert!(
+        piped.stderr.contains("repeat the command"),
+        "{}",
+        piped.stderr
+    );
     assert!((1..200).contains(&export(target).lines().count()));
-    cli(target, &["restore", whole], 3);
-    cli(target, &["restore", "--resume", whole], 0);
+    cli(target, &["put", "k/0", "early"], 4);
+    cli(target, &["restore", whole], 0);
     assert_eq!(export(target), export(source));
 
     assert!(write_keys(target, 200, "newer").await);

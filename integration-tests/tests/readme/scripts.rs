@@ -139,7 +139,6 @@ fn archive_restores_an_earlier_moment() {
     let replacements = [
         ("sleep 90", "saved; moment=$(latest)"),
         ("'1m ago'", "$moment"),
-        ("2030-01-31T12:00:00Z", "$moment"),
         ("db.example:8080", ADDRESS),
     ];
     let script = "
@@ -154,13 +153,22 @@ fn archive_restores_an_earlier_moment() {
         ready 127.0.0.1:9090
         @line 9090 restore
         trandb --endpoint 127.0.0.1:9090 get user/1 | has Ada
-        trandb delete user/1
-        @line --at 2030
-        trandb get user/1 | has Ada
         mkdir elsewhere; cd elsewhere
         @start backup --follow
         saved";
     run("operating/any-moment", &replacements, script);
+
+    let replacements = [("n1:8080", ADDRESS), ("--at 2030-01-31T12:00:00Z ", "")];
+    let script = "
+        trandb-server &
+        ready
+        trandb put user/1 Ada
+        mkdir backups; trandb backup backups/monday.backup
+        trandb delete user/1
+        @line --replace --dry-run
+        @line n1:8080 restore
+        trandb get user/1 | has Ada";
+    run("operating/restore", &replacements, script);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{self, Seek as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use trandb_backup::{Block, Decoder};
@@ -13,6 +13,16 @@ use crate::{
     files::{check_name, read_some},
     time::Time,
 };
+
+/// Returns the time of the backup at `path`. Reads only its beginning.
+pub fn backup_time(path: &Path) -> Result<Time, Error> {
+    let mut reader = BaseReader::open(path.to_owned(), Time::default())?;
+    let first = reader.next_block();
+    match reader.decoder.taken_at_ms() {
+        Some(time) => Ok(Time(time)),
+        None => Err(first.expect_err("a backup begins with its time")),
+    }
+}
 
 /// An open base. No follower deletes its chain meanwhile.
 #[derive(Debug)]

@@ -9,7 +9,6 @@
 //! ```
 
 use std::{
-    fmt,
     fs::{self, OpenOptions},
     io,
     path::{Path, PathBuf},
@@ -17,14 +16,18 @@ use std::{
 
 use trandb_backup::changes::{Position, Start};
 
-use super::{base::BaseReader, manifest::Manifest, segment::Segment};
+use super::{
+    base::{BaseReader, backup_time},
+    manifest::Manifest,
+    segment::Segment,
+};
 use crate::{
     error::Error,
     files::{hidden, names_in},
     time::Time,
 };
 
-const BASE_NAME: &str = "base.backup";
+pub(super) const BASE_NAME: &str = "base.backup";
 const MANIFEST_NAME: &str = "chain.json";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +50,19 @@ impl Chain {
     pub(crate) fn new(archive: &Path, begin: Time) -> Self {
         let path = archive.join(begin.to_file_name());
         Self { path, begin }
+    }
+
+    /// Returns the chain in `directory`, if that has changes. A copy of a chain may have any name.
+    pub(super) fn at(directory: &Path) -> Result<Option<Self>, Error> {
+        let mut chain = Self {
+            path: directory.to_owned(),
+            begin: Time::default(),
+        };
+        if chain.last_number()? == 0 {
+            return Ok(None);
+        }
+        chain.begin = backup_time(&chain.base())?;
+        Ok(Some(chain))
     }
 
     pub(crate) fn base(&self) -> PathBuf {
@@ -175,62 +191,6 @@ impl Chain {
         let _ = fs::remove_file(hidden(&self.base()));
         let _ = fs::remove_dir(&self.path);
         Ok(())
-    }
-}
-
-/// A chain with changes that a user has named in place of its archive. It is displayed as the advice for that user.
-#[derive(Debug)]
-pub struct NamedChain(Chain);
-
-impl NamedChain {
-    /// Returns the chain whose base is `file`, if changes lie beside it.
-    pub fn of_base(file: &Path) -> Option<Self> {
-        let file = fs::canonicalize(file).ok()?;
-        Self::at(file.parent().filter(|_| file.ends_with(BASE_NAME))?)
-    }
-
-    /// Returns the chain in `directory`, if it has a base and changes. The directory may have any name.
-    pub(super) fn at(directory: &Path) -> Option<Self> {
-        let path = fs::canonicalize(directory).ok()?;
-        let begin = path.file_name()?.to_str().and_then(Time::from_file_name);
-        let mut chain = Chain {
-            path,
-            begin: begin.unwrap_or_default(),
-        };
-        let last = chain.last_number().ok()?;
-        if let Ok(first) = Segment::open(chain.segment(1), last == 1)
-            && let Some(start) = first.start()
-        {
-            chain.begin = Time(start.previous.time);
-        }
-        (last > 0 && chain.base().exists()).then_some(Self(chain))
-    }
-}
-
-impl fmt::Display for NamedChain {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Chain { path, begin } = &self.0;
-        let name = begin.to_file_name();
-        write!(
-            f,
-            "{} is one chain of a continuous backup: ",
-            path.display()
-        )?;
-        match path.parent() {
-            Some(archive) if path.ends_with(&name) => write!(
-                f,
-                "name the directory {} instead. If that has several chains, choose the moment with --at",
-                archive.display()
-            ),
-            // The name is unknown if the first segment is damaged too.
-            _ if *begin == Time::default() => f.write_str(
-                "move it into an empty directory under its original name, and name that directory instead",
-            ),
-            _ => write!(
-                f,
-                "move it into an empty directory under the name {name}, and name that directory instead"
-            ),
-        }
     }
 }
 

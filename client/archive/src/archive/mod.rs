@@ -13,13 +13,15 @@ mod timeline;
 
 use std::{
     collections::BTreeMap,
-    fs::{File, TryLockError},
+    fs::{self, File, TryLockError},
+    io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 pub use self::{
-    chain::NamedChain,
+    base::backup_time,
     moment::{Moment, MomentPlace},
     timeline::{Break, Period},
 };
@@ -30,14 +32,18 @@ use self::{
 };
 use crate::{
     error::Error,
-    files::{create_directory, names_in, open_private},
+    files::{GrowingFile, create_directory, names_in, open_private},
     time::Time,
 };
 
 /// The file that a follower locks.
 const LOCK_NAME: &str = ".trandb-follow.lock";
 
-/// A directory with backups and the changes after them. Other files may lie in it.
+/// The file with the retention time of the last follower, such as `30days`.
+const RETENTION_NAME: &str = ".trandb-follow.keep";
+
+/// A directory with backups and the changes after them. Other files may lie in it. For reading, the directory of one
+/// chain is an archive too.
 #[derive(Debug, Clone)]
 pub struct Archive {
     pub(crate) path: PathBuf,
@@ -75,7 +81,7 @@ pub struct Gaps {
     pub ends_before: Vec<Time>,
     /// The last moment of all.
     pub last: Time,
-    /// Whether a gap lies right before the newest chain.
+    /// Whether a gap lies right before the newest chain, and the database may have lost data in it.
     pub is_recent: bool,
     /// Whether the chains were written in several directories. If so, the last moment is chosen by wall-clock time
     /// alone.
@@ -120,6 +126,24 @@ impl Archive {
             Err(TryLockError::WouldBlock) => Err(Error::InUse(self.path.clone())),
             Err(TryLockError::Error(error)) => Err(Error::at(self.lock_path())(error)),
         }
+    }
+
+    /// Returns the retention time of the last follower. Earlier releases have stored none.
+    pub fn retention(&self) -> Result<Option<Duration>, Error> {
+        let path = self.path.join(RETENTION_NAME);
+        let parse = |text: String| humantime::parse_duration(text.trim()).map_err(io::Error::other);
+        match fs::read_to_string(&path).and_then(parse) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            keep => keep.map(Some).map_err(Error::at(path)),
+        }
+    }
+
+    pub(crate) fn store_retention(&self, keep: Duration) -> Result<(), Error> {
+        if self.retention().is_ok_and(|stored| stored == Some(keep)) {
+            return Ok(());
+        }
+        let text = format!("{}\n", humantime::format_duration(keep));
+        GrowingFile::create(self.path.join(RETENTION_NAME))?.publish(text.as_bytes())
     }
 
     /// The directories that have the name of a chain, in the order of their names.
@@ -176,24 +200,25 @@ impl Archive {
         Ok(chains)
     }
 
+    /// Returns the chains to read. Fails with [`Error::Empty`] if there are none.
     fn some_chains(&self) -> Result<Vec<ListedChain>, Error> {
         let chains = self.chains()?;
         if !chains.is_empty() {
             return Ok(chains);
         }
-        // The base of a chain is no single backup: it lacks the changes.
-        if let Some(chain) = NamedChain::at(&self.path) {
-            return Err(Error::NamedChain(chain.to_string()));
-        }
-        let paths = names_in(&self.path)?
-            .into_iter()
-            .map(|name| self.path.join(name));
-        let backups = paths.filter(|path| path.extension().is_some_and(|it| it == "backup"));
-        Err(Error::Empty {
-            path: self.path.clone(),
-            newest_backup: backups
-                .max_by_key(|path| path.metadata().and_then(|it| it.modified()).ok()),
-        })
+        let chain = Chain::at(&self.path)?.ok_or_else(|| Error::Empty(self.path.clone()))?;
+        Ok(vec![ListedChain {
+            manifest: Manifest::read(&chain.manifest()).unwrap_or_default(),
+            chain,
+            is_stored: false,
+        }])
+    }
+
+    /// Whether `file` is the base of a chain, so that it lacks the changes beside it.
+    pub fn is_base(file: &Path) -> bool {
+        let file = fs::canonicalize(file).unwrap_or_default();
+        let directory = file.parent().filter(|_| file.ends_with(chain::BASE_NAME));
+        directory.is_some_and(|it| matches!(Chain::at(it), Ok(Some(_))))
     }
 
     /// Deletes the chains that a follower has left unfinished or half deleted.
@@ -238,7 +263,7 @@ impl Archive {
     /// Returns the id of the database that `moment` was copied from, if the chain's manifest records it.
     pub fn database_of(&self, moment: &MomentPlace) -> Result<Option<String>, Error> {
         let chain = self
-            .chains()?
+            .some_chains()?
             .into_iter()
             .find(|listed| listed.chain.begin == moment.chain);
         Ok(chain.and_then(|listed| listed.manifest.database.id))
@@ -246,7 +271,8 @@ impl Archive {
 
     /// Returns the gaps, if there are any.
     pub fn gaps(&self) -> Result<Option<Gaps>, Error> {
-        let chains = self.chains()?;
+        let chains = self.some_chains()?;
+        let (earlier, newest) = chains.split_at(chains.len() - 1);
         let timeline = Timeline::read(&chains, self.now(), false);
         let periods = timeline.periods();
         let pairs = periods
@@ -259,7 +285,8 @@ impl Archive {
             .map(|last| Gaps {
                 ends_before,
                 last: last.last,
-                is_recent: timeline.ends_after_a_gap(),
+                is_recent: timeline.ends_after_a_gap()
+                    && !pruning::has_lost_nothing(earlier, newest),
                 is_mixed: chains
                     .windows(2)
                     .any(|pair| pair[0].manifest.lineage != pair[1].manifest.lineage),
@@ -274,11 +301,12 @@ impl Archive {
     /// Returns the keys of a moment. All files that it needs are intact.
     pub fn find(&self, choice: Choice) -> Result<Moment, Error> {
         let chains = self.some_chains()?;
-        if let Choice::Again(place) = choice {
-            let again = Moment::read(&Chain::new(&self.path, place.chain), place, self.now());
-            if let Some(moment) = again.ok().filter(|moment| moment.place() == place) {
-                return Ok(moment);
-            }
+        if let Choice::Again(place) = choice
+            && let Some(listed) = chains.iter().find(|it| it.chain.begin == place.chain)
+            && let Ok(moment) = Moment::read(&listed.chain, place, self.now())
+            && moment.place() == place
+        {
+            return Ok(moment);
         }
         let mut timeline = Timeline::read(&chains, self.now(), false);
         let periods = timeline.periods();

@@ -96,7 +96,7 @@ impl Pruner {
 
 /// Whether the database has certainly lost nothing between two series. A manifest names only the run of a single server
 /// in which its chain began, and any later run may have lost writes. So every restart counts as a loss.
-fn has_lost_nothing(series: &[ListedChain], next: &[ListedChain]) -> bool {
+pub(super) fn has_lost_nothing(series: &[ListedChain], next: &[ListedChain]) -> bool {
     let (before, after) = (
         &series[series.len() - 1].manifest.database,
         &next[0].manifest.database,

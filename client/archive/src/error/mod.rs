@@ -64,16 +64,8 @@ pub enum Error {
         owner: String,
     },
     /// The directory has no chain with a complete base.
-    #[error("{} has no followed backup: {}", path.display(), instead(newest_backup.as_ref()))]
-    Empty {
-        /// The directory.
-        path: PathBuf,
-        /// The newest of its single backups.
-        newest_backup: Option<PathBuf>,
-    },
-    /// The directory is one chain, and not an archive. The text says what to name instead.
-    #[error("{0}")]
-    NamedChain(String),
+    #[error("{} has no backup", .0.display())]
+    Empty(PathBuf),
     /// The archive lacks the moment.
     #[error("there is no backup of {at}: {}", neighbours(*before, *after))]
     NotCovered {
@@ -101,16 +93,6 @@ pub enum Error {
     /// A mirror cannot begin or go on.
     #[error(transparent)]
     Mirror(#[from] MirrorError),
-}
-
-fn instead(backup: Option<&PathBuf>) -> String {
-    match backup {
-        Some(file) => format!(
-            "name one of its files instead. The newest is {}",
-            file.display()
-        ),
-        None => "`trandb backup --follow` writes one".to_owned(),
-    }
 }
 
 fn neighbours(before: Option<Time>, after: Option<Time>) -> String {

@@ -11,22 +11,17 @@ pub enum RestoreError {
     /// A new restore has found this key.
     #[error("the database is not empty: it has the key {0:?}")]
     NotEmpty(Key),
-    /// A new restore has found a part of the restore of this moment.
-    #[error("the database holds an unfinished restore of {0}")]
-    Unfinished(Time),
-    /// A resume has found the record of another restore.
-    #[error("the unfinished restore is of other keys, as of {0}: a resume would mix the two")]
+    /// The target has the record of another restore.
+    #[error("the database holds an unfinished restore of other keys, as of {0}")]
     OtherOrigin(Time),
-    /// A resume has found other data in the target. Either a key has another value, or the target has no restore record
-    /// and has keys that the origin lacks.
+    /// A continued restore has found a key with another value, or keys that the origin lacks.
     #[error("the database holds other data: {0}")]
     OtherData(String),
-    /// The record has changed meanwhile.
-    #[error("another restore writes to the database, or the database has lost its data")]
+    /// The record has changed meanwhile, or the claim has ended.
+    #[error(
+        "the restore was stopped: another one has taken over, its claim was ended, or the database has lost its data"
+    )]
     Overtaken,
-    /// The origin has a block that no transaction can write.
-    #[error("the backup has an invalid block: {0}")]
-    InvalidBlock(trandb_client::InvalidTransaction),
     /// The origin is the copy of a mirror that was incomplete.
     #[error(
         "the backup is that of a mirror in the middle of a copy or of a large transaction, so keys may be missing"

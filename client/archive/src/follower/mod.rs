@@ -145,6 +145,9 @@ impl Follower {
         report: Report<'_>,
     ) -> Result<Infallible, Error> {
         let mut next = self.resume(archive, report).await?;
+        // Only now is the archive known to be that of this database.
+        let keep = self.keep;
+        archive.work(move |it| it.store_retention(keep)).await?;
         loop {
             let mut current = if let Some(current) = next {
                 current

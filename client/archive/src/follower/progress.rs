@@ -48,8 +48,8 @@ impl fmt::Display for Progress<'_> {
             Self::AwaitsRestore => write!(
                 f,
                 "no full backup begins while the database is being restored, or is a mirror whose copy is incomplete. \
-                 If a restore was interrupted, complete it with --resume, or delete the key {RESTORE_KEY} to give it \
-                 up"
+                 If a restore was interrupted, repeat its command. To give it up, end its claim with `trandb claim end`, \
+                 and delete the key {RESTORE_KEY}"
             ),
             Self::Pruned(time) => write!(f, "deleted the backup of {time} and its changes"),
             Self::Kept(time) => write!(

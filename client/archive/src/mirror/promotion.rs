@@ -1,6 +1,6 @@
 //! Makes a mirror a database of its own.
 
-use trandb_client::{Client, Mutation};
+use trandb_client::{Client, Mutation, claim::Claim};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
@@ -24,7 +24,7 @@ const CONFLICTS_MAX: usize = 100;
 ///
 /// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial`.
 pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
-    promote_keys(client, accepts_partial, Keys::Held).await
+    promote_keys(client, accepts_partial, Keys::Held, None).await
 }
 
 /// The keys of a database that has the state of a mirror.
@@ -36,10 +36,16 @@ enum Keys {
     Restored,
 }
 
-async fn promote_keys(client: &Client, accepts_partial: bool, keys: Keys) -> Result<Time, Error> {
+async fn promote_keys(
+    client: &Client,
+    accepts_partial: bool,
+    keys: Keys,
+    claim: Option<&Claim>,
+) -> Result<Time, Error> {
     let (mut conflicts, mut reached) = (0, None);
     loop {
         let mut target = Target::open(client).await?;
+        target.claim = claim;
         let promoted_through = target
             .state
             .as_ref()
@@ -88,14 +94,14 @@ pub async fn release_keys(client: &Client) -> Result<u64, Error> {
 
 /// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,
 /// and leaves the state, if that mirror was incomplete.
-pub(crate) async fn promote_copy(client: &Client) -> Result<bool, Error> {
+pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Result<bool, Error> {
     let entry = match client.get(STATE_KEY).await {
         // If the token may not read the key, the restore has not written it either.
         Err(error) if error.code() == Some("forbidden") => None,
         entry => entry?,
     };
     match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-        Some(state) if state.is_consistent() => promote_keys(client, true, Keys::Restored)
+        Some(state) if state.is_consistent() => promote_keys(client, true, Keys::Restored, claim)
             .await
             .map(|_| true),
         state => Ok(state.is_none()),

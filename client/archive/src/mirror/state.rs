@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::{
-    Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
+    Check, Client, Key, Mutation, TransactionOps, Value, Version,
+    claim::{Claim, ClaimAction},
+    predicate::Predicates,
 };
 
 use crate::{
@@ -154,6 +156,7 @@ impl MirrorState {
 /// The target, with the state that this process has last read or written.
 pub(super) struct Target<'a> {
     pub(super) client: &'a Client,
+    pub(super) claim: Option<&'a Claim>,
     pub(super) database: Database,
     pub(super) state: Option<MirrorState>,
     promotion: Option<Promotion>,
@@ -186,6 +189,7 @@ impl<'a> Target<'a> {
             .map(|entry| MirrorState::parse(&entry.value).ok_or(MirrorError::UnknownState));
         Ok(Self {
             client,
+            claim: None,
             state: state.transpose()?,
             promotion,
             version: entry.map(|entry| entry.version),
@@ -284,7 +288,10 @@ impl<'a> Target<'a> {
             writes,
             ..TransactionOps::default()
         };
-        let (predicates, began) = (Predicates::default(), Instant::now());
+        let (mut predicates, began) = (Predicates::default(), Instant::now());
+        if let Some(claim) = self.claim {
+            predicates.set_claim(claim.clone(), ClaimAction::Use);
+        }
         match self
             .client
             .commit_under_new_id(&operations, &predicates)

@@ -1,22 +1,27 @@
 //! Restores a backup or a moment into an empty database.
 //!
 //! 1. The origin is read once, so that damage is found before anything is written.
-//! 2. A [`RestoreRecord`] in the target says what is being restored. A resume continues only that.
-//! 3. The keys are written in transactions that check the record. So a target that has lost its data gets no further
-//!    keys, which would look like a whole database. A resume writes only the keys that are missing or expire.
-//! 4. The target is read back and compared. Only then is the record deleted.
+//! 2. The target gets the [mark] of a restore. A later restore continues only the origin that the mark names.
+//! 3. The keys are written under the mark. A continued restore writes only the keys that are missing or expire.
+//! 4. The target is read back and compared. Only then is the mark removed.
 
+mod mark;
+mod patience;
 mod record;
 mod verification;
 
-use std::panic;
+use std::{collections::VecDeque, panic};
 
 use tokio::task::{JoinSet, yield_now};
 use trandb_backup::{Block, RESTORE_KEY};
-use trandb_client::{Client, Entry, Key, Mutation, TransactionOps, Version, predicate::Predicates};
+use trandb_client::{Client, Entry, Mutation};
 
-pub use self::record::RestoreRecord;
-use self::verification::Expected;
+pub use self::{mark::claims_of, record::RestoreRecord};
+use self::{
+    mark::{Found, Mark, lacks_right},
+    patience::patiently,
+    verification::{Expected, count_keys},
+};
 use crate::{
     archive::{Moment, MomentPlace},
     blocks::{entry_bytes, groups},
@@ -75,8 +80,9 @@ impl Origin for Moment {
     }
 }
 
-/// Writes the keys of `origin` into `target`, and verifies them. `resumes` accepts a target that has a part of them.
-/// The future may be dropped at any time.
+/// Writes the keys of `origin` into `target`, and verifies them. It continues an interrupted restore of the same
+/// origin. `resumes` also accepts a target that has a part of the keys, but no record. The future may be dropped at
+/// any time.
 ///
 /// If the origin is the copy of a mirror, the target becomes a database of its own.
 pub async fn restore<O: Origin>(
@@ -84,116 +90,101 @@ pub async fn restore<O: Origin>(
     origin: &mut O,
     resumes: bool,
 ) -> Result<(), O::Error> {
-    let reader = &mut Reader {
-        origin,
-        has_found_record: false,
-    };
-    let earlier = RestoreRecord::read_with_version(target).await?;
-    let first_key = first_key(target).await?;
-    if let Some(key) = first_key.clone().filter(|_| !resumes) {
-        let unfinished = earlier.map(|(record, _)| RestoreError::Unfinished(record.time));
-        return Err(Error::from(unfinished.unwrap_or(RestoreError::NotEmpty(key))).into());
+    let reader = &mut Reader::new(origin);
+    let (found, record) = survey(target, reader, resumes).await?;
+    // Clients may be using such a target. With a pipe that shows only after the first writes.
+    let may_be_in_use = found.has_keys && !found.is_claimed;
+    if may_be_in_use && reader.origin.can_rewind() {
+        count_part(target, reader).await?;
+        reader.origin.rewind()?;
     }
-    // A pipe can be read only once. So only the final verification can tell whether it matches a target without a
-    // record.
-    if first_key.is_some() && earlier.is_none() && reader.origin.can_rewind() {
-        check_is_part(target, reader).await?;
-    }
-    let contents = contents_of(reader).await?;
-    let mut block = reader.next_block().await?;
     // The target may have keys that a narrow token cannot list. So each key is read before it is written.
-    let is_narrow = match check_may_read(target, "").await {
-        Err(error) if error.code() == Some("forbidden") => true,
-        checked => checked.map(|()| false).map_err(Error::from)?,
+    let is_narrow = match patiently(|| check_may_read(target, "")).await {
+        Err(error) if lacks_right(&error) => true,
+        checked => checked.map(|()| false)?,
     };
-    if let Some(block) = block.as_ref().filter(|_| is_narrow) {
+    if is_narrow && let Some(block) = reader.peek().await? {
         read_block(target, block).await?;
     }
-    let record = RestoreRecord {
-        time: reader.origin.time(),
-        contents,
-        moment: reader.origin.place(),
+    let mark = found.mark(target, &record).await?;
+    let may_exist = found.has_keys || is_narrow;
+    let verified = match write_blocks(target, &mark, reader, may_exist).await? {
+        Ok(expected) => expected.verify(target).await,
+        Err(error) => Err(error),
     };
-    let version = begin(target, &record, earlier, resumes).await?;
-    let (mut expected, mut in_flight) = (Expected::new(), JoinSet::new());
-    let mut written = async {
-        while let Some(next) = block.take() {
-            expected.add(&next);
-            // A full block leaves no room for the check of the record.
-            for group in groups(next, entry_bytes) {
-                let may_exist = first_key.is_some() || is_narrow;
-                in_flight.spawn(write_block(target.clone(), group, may_exist, version));
-                if in_flight.len() >= CONCURRENCY {
-                    join_next(&mut in_flight).await?;
-                }
-            }
-            block = reader.next_block().await?;
-        }
-        Ok::<_, O::Error>(())
+    if may_be_in_use
+        && let Err(Error::Restore(RestoreError::OtherData(_) | RestoreError::Differs { .. })) =
+            verified
+    {
+        mark.end(target, true).await?;
     }
-    .await;
-    while !in_flight.is_empty() {
-        written = written.and(join_next(&mut in_flight).await.map_err(Into::into));
+    verified?;
+    let is_whole = patiently(|| mirror::promote_copy(target, mark.claim.as_ref())).await?;
+    // After an incomplete origin the record stays, so that no backup of this database displaces a whole one.
+    mark.end(target, reader.has_found_record).await?;
+    match (reader.has_found_record, is_whole) {
+        (true, _) => Err(Error::from(RestoreError::IncompleteRestore).into()),
+        (_, false) => Err(Error::from(RestoreError::IncompleteMirror).into()),
+        _ => Ok(()),
     }
-    written?;
-    expected.verify(target).await?;
-    let is_whole = mirror::promote_copy(target).await?;
+}
+
+/// Makes the checks of [`restore`], and reads the whole origin, but writes nothing. Returns the number of keys that the
+/// target has already.
+pub async fn rehearse_restore<O: Origin>(
+    target: &Client,
+    origin: &mut O,
+    resumes: bool,
+) -> Result<u64, O::Error> {
+    let reader = &mut Reader::new(origin);
+    survey(target, reader, resumes).await?;
+    let present = count_part(target, reader).await?;
     if reader.has_found_record {
-        // The record stays, so that no backup of this database displaces a whole one.
         return Err(Error::from(RestoreError::IncompleteRestore).into());
     }
-    if let Some(version) = version {
-        RestoreRecord::delete(target, version).await?;
-    }
-    if is_whole {
-        Ok(())
-    } else {
-        Err(Error::from(RestoreError::IncompleteMirror).into())
-    }
+    Ok(present)
 }
 
-/// The first key of `target` that is not the record.
-async fn first_key(target: &Client) -> Result<Option<Key>, Error> {
-    let mut keys = target
-        .list("")
-        .limit(2)
-        .await?
-        .keys
-        .into_iter()
-        .map(|listed| listed.key);
-    Ok(keys.find(|key| key.as_str() != RESTORE_KEY))
-}
-
-/// Writes the record, or checks the `earlier` one. Returns its version, or `None` if the token may not write it.
-async fn begin(
+/// Reads the state of the target, and returns it with the record that it needs. Fails if it holds another restore.
+async fn survey<O: Origin>(
     target: &Client,
-    record: &RestoreRecord,
-    earlier: Option<(RestoreRecord, Version)>,
+    reader: &mut Reader<'_, O>,
     resumes: bool,
-) -> Result<Option<Version>, Error> {
-    match earlier {
-        Some((earlier, _)) if resumes && !earlier.matches(record) => {
-            Err(RestoreError::OtherOrigin(earlier.time).into())
+) -> Result<(Found, RestoreRecord), O::Error> {
+    let found = Found::read(target, resumes).await?;
+    let own = reader.identify().await?;
+    let record = match &found.record {
+        Some((earlier, _)) if earlier.matches(&own) => earlier.clone(),
+        Some((earlier, _)) if found.has_keys || resumes => {
+            return Err(Error::from(RestoreError::OtherOrigin(earlier.time)).into());
         }
-        Some((_, version)) if resumes => Ok(Some(version)),
         // A restore that has written no key yet may be replaced.
-        earlier => {
-            record
-                .write(target, earlier.map(|(_, version)| version))
-                .await
-        }
-    }
+        _ => own,
+    };
+    Ok((found, record))
 }
 
 /// Reads an origin, and skips the restore record that the backup of an unfinished restore contains.
 struct Reader<'a, O> {
     origin: &'a mut O,
+    peeked: Option<Block>,
     has_found_record: bool,
 }
 
-impl<O: Origin> Reader<'_, O> {
+impl<'a, O: Origin> Reader<'a, O> {
+    fn new(origin: &'a mut O) -> Self {
+        Self {
+            origin,
+            peeked: None,
+            has_found_record: false,
+        }
+    }
+
     /// Returns the next block that has keys.
     async fn next_block(&mut self) -> Result<Option<Block>, O::Error> {
+        if let Some(block) = self.peeked.take() {
+            return Ok(Some(block));
+        }
         // A signal must not wait for the whole origin.
         yield_now().await;
         while let Some(mut block) = self.origin.next_block()? {
@@ -206,44 +197,55 @@ impl<O: Origin> Reader<'_, O> {
         }
         Ok(None)
     }
-}
 
-/// Reads the origin once, if it can be read again.
-async fn contents_of<O: Origin>(reader: &mut Reader<'_, O>) -> Result<Option<Digest>, O::Error> {
-    if !reader.origin.can_rewind() {
-        return Ok(None);
+    async fn peek(&mut self) -> Result<Option<&Block>, O::Error> {
+        self.peeked = self.next_block().await?;
+        Ok(self.peeked.as_ref())
     }
-    let mut digest = Digest::default();
-    while let Some(block) = reader.next_block().await? {
-        for (key, value, _) in &block {
-            digest.add(hash(key, value.as_bytes()));
+
+    /// Returns the record of the origin. Reads the whole origin, if it can be read again.
+    async fn identify(&mut self) -> Result<RestoreRecord, O::Error> {
+        self.peek().await?;
+        let mut record = RestoreRecord {
+            time: self.origin.time(),
+            contents: None,
+            moment: self.origin.place(),
+        };
+        if self.origin.can_rewind() {
+            let digest = record.contents.insert(Digest::default());
+            while let Some(block) = self.next_block().await? {
+                for (key, value, _) in &block {
+                    digest.add(hash(key, value.as_bytes()));
+                }
+            }
+            self.origin.rewind()?;
         }
+        Ok(record)
     }
-    reader.origin.rewind().map(|()| Some(digest))
 }
 
-/// Checks that the origin has all keys of a target without a record. Such a target comes from a complete restore, or
-/// from an interrupted restore by an earlier release.
-async fn check_is_part<O: Origin>(
+/// Counts the keys of the origin that the target has. Fails if the target has other keys or values.
+async fn count_part<O: Origin>(
     target: &Client,
     reader: &mut Reader<'_, O>,
-) -> Result<(), O::Error> {
+) -> Result<u64, O::Error> {
     let mut present = 0;
     while let Some(block) = reader.next_block().await? {
         present += read_block(target, &block).await?.iter().flatten().count() as u64;
     }
     // Counted last, so that a key which expires meanwhile is no surplus.
-    let count = target.list("").count().await.map_err(Error::from)?.count;
+    let count = count_keys(target).await?;
     if count > present {
         let what = format!("the backup lacks {} of its keys", count - present);
         return Err(Error::from(RestoreError::OtherData(what)).into());
     }
-    reader.origin.rewind()
+    Ok(present)
 }
 
 /// Reads the keys of `block`. Fails if one of them has another value.
 async fn read_block(target: &Client, block: &Block) -> Result<Vec<Option<Entry>>, Error> {
-    let mut found = target.get_many(block.iter().map(|(key, ..)| key)).await?;
+    let keys: Vec<_> = block.iter().map(|(key, ..)| key.clone()).collect();
+    let mut found = patiently(|| target.get_many(&keys)).await?;
     for ((key, value, _), found) in block.iter().zip(&mut found) {
         // An interrupted promotion has changed the state of a mirror.
         found.take_if(|_| key.as_str() == STATE_KEY);
@@ -260,12 +262,45 @@ async fn read_block(target: &Client, block: &Block) -> Result<Vec<Option<Entry>>
     Ok(found)
 }
 
-/// Writes `block` in one transaction. Fails if the restore has a `record`, and the target no longer has that version.
+/// Writes the rest of the origin. The outer error is that of the origin, and the inner one that of the target.
+async fn write_blocks<O: Origin>(
+    target: &Client,
+    mark: &Mark,
+    reader: &mut Reader<'_, O>,
+    may_exist: bool,
+) -> Result<Result<Expected, Error>, O::Error> {
+    let (mut expected, mut in_flight, mut written) = (Expected::new(), VecDeque::new(), Ok(()));
+    let read = async {
+        while written.is_ok()
+            && let Some(block) = reader.next_block().await?
+        {
+            expected.add(&block);
+            // A full block leaves no room for the check of the record.
+            for group in groups(block, entry_bytes) {
+                // A set of one task, which ends with this future.
+                let mut task = JoinSet::new();
+                task.spawn(write_block(target.clone(), mark.clone(), group, may_exist));
+                in_flight.push_back(task);
+                if in_flight.len() >= CONCURRENCY && written.is_ok() {
+                    written = join_oldest(&mut in_flight).await;
+                }
+            }
+        }
+        Ok::<_, O::Error>(())
+    }
+    .await;
+    while !in_flight.is_empty() {
+        written = written.and(join_oldest(&mut in_flight).await);
+    }
+    read.map(|()| written.map(|()| expected))
+}
+
+/// Writes `block` in one transaction.
 async fn write_block(
     target: Client,
+    mark: Mark,
     mut block: Block,
     may_exist: bool,
-    record: Option<Version>,
 ) -> Result<(), Error> {
     if may_exist {
         let mut found = read_block(&target, &block).await?.into_iter();
@@ -275,26 +310,12 @@ async fn write_block(
     let writes = block
         .into_iter()
         .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
-    let operations = TransactionOps {
-        checks: record.map(RestoreRecord::check).into_iter().collect(),
-        writes: writes.collect(),
-        ..TransactionOps::default()
-    };
-    if operations.writes.is_empty() {
-        return Ok(());
-    }
-    operations.validate().map_err(RestoreError::InvalidBlock)?;
-    match target
-        .commit_under_new_id(&operations, &Predicates::default())
-        .await
-    {
-        Ok(_) => Ok(()),
-        Err(error) if error.is_conflict() => Err(RestoreError::Overtaken.into()),
-        Err(error) => Err(error.into()),
-    }
+    mark.write(&target, writes.collect()).await
 }
 
-async fn join_next(in_flight: &mut JoinSet<Result<(), Error>>) -> Result<(), Error> {
-    let joined = in_flight.join_next().await.expect("a write is in flight");
+/// Waits for the oldest write, so that later writes cannot starve it under a token's rate.
+async fn join_oldest(in_flight: &mut VecDeque<JoinSet<Result<(), Error>>>) -> Result<(), Error> {
+    let mut task = in_flight.pop_front().expect("a write is in flight");
+    let joined = task.join_next().await.expect("the set has a task");
     joined.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
 }

@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{
-    Check, Client, Key, Mutation, TransactionOps, Value, Version, predicate::Predicates,
-};
+use trandb_client::{Client, Key, Mutation, Value, Version};
 
+use super::{mark::lacks_right, patience::patiently};
 use crate::{
     archive::MomentPlace,
     digest::Digest,
@@ -16,32 +15,20 @@ use crate::{
 /// The record that identifies the data being restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreRecord {
-    pub(super) time: Time,
+    /// The moment of the keys.
+    pub time: Time,
     /// `None` if the origin can be read only once.
     pub(super) contents: Option<Digest>,
-    /// `None` for a single backup.
-    pub(super) moment: Option<MomentPlace>,
+    /// The place of the moment in its archive; `None` for a single backup.
+    pub moment: Option<MomentPlace>,
 }
 
 impl RestoreRecord {
-    /// Reads the record of an unfinished restore.
-    pub async fn read(target: &Client) -> Result<Option<Self>, Error> {
-        Ok(Self::read_with_version(target)
-            .await?
-            .map(|(record, _)| record))
-    }
-
-    /// The place of the moment in its archive; `None` for a single backup.
-    pub fn moment(&self) -> Option<MomentPlace> {
-        self.moment
-    }
-
-    pub(super) async fn read_with_version(
-        target: &Client,
-    ) -> Result<Option<(Self, Version)>, Error> {
-        let entry = match target.get(RESTORE_KEY).await {
+    /// Reads the record of an unfinished restore, with its version.
+    pub async fn read(target: &Client) -> Result<Option<(Self, Version)>, Error> {
+        let entry = match patiently(|| target.get(RESTORE_KEY)).await {
             Ok(Some(entry)) => entry,
-            Err(error) if !is_forbidden(&error) => return Err(error.into()),
+            Err(error) if !lacks_right(&error) => return Err(error),
             _ => return Ok(None),
         };
         let record =
@@ -58,63 +45,13 @@ impl RestoreRecord {
                 .is_none_or(|(own, other)| own == other)
     }
 
-    /// Replaces the record that has `version`, or creates one. Returns the new version, or `None` if the token may not
-    /// write it.
-    pub(super) async fn write(
-        &self,
-        target: &Client,
-        version: Option<Version>,
-    ) -> Result<Option<Version>, Error> {
+    pub(super) fn to_write(&self) -> Mutation {
         let json = serde_json::to_vec(self).expect("a record is plain data");
         let value = Value::try_from(json).expect("a record is small");
-        replace(target, version, Mutation::put(key(), value, None)).await
-    }
-
-    /// The condition that the record still has `version`.
-    pub(super) fn check(version: Version) -> Check {
-        Check {
-            key: key(),
-            version: Some(version),
-        }
-    }
-
-    /// Deletes the record that has `version`.
-    pub(super) async fn delete(target: &Client, version: Version) -> Result<(), Error> {
-        replace(target, Some(version), Mutation::Delete { key: key() })
-            .await
-            .map(drop)
+        Mutation::put(key(), value, None)
     }
 }
 
-fn key() -> Key {
+pub(super) fn key() -> Key {
     Key::new(RESTORE_KEY).expect("a legal key")
-}
-
-async fn replace(
-    target: &Client,
-    version: Option<Version>,
-    write: Mutation,
-) -> Result<Option<Version>, Error> {
-    let operations = TransactionOps {
-        checks: vec![Check {
-            key: key(),
-            version,
-        }],
-        writes: vec![write],
-        ..TransactionOps::default()
-    };
-    match target
-        .commit_under_new_id(&operations, &Predicates::default())
-        .await
-    {
-        Ok(committed) => Ok(committed.version(&key())),
-        Err(error) if error.is_conflict() => Err(RestoreError::Overtaken.into()),
-        Err(error) if is_forbidden(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// A token may be limited to the keys of its backup.
-pub(super) fn is_forbidden(error: &trandb_client::Error) -> bool {
-    error.code() == Some("forbidden")
 }

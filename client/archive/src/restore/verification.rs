@@ -2,17 +2,17 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use futures_util::TryStreamExt as _;
 use tokio::time::Instant;
 use trandb_backup::{Block, RESTORE_KEY};
-use trandb_client::{Client, Key};
+use trandb_client::{Client, Key, KeyPage, List};
 use trandb_common::limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX};
 
-use super::record::is_forbidden;
+use super::{mark::lacks_right, patience::patiently};
 use crate::{
     blocks::groups,
     digest::{Digest, hash},
     error::{Error, RestoreError},
+    mirror::is_bookkeeping,
 };
 
 /// The entries that the target must have.
@@ -80,31 +80,51 @@ impl Expected {
     }
 }
 
+/// Counts the keys that the token may read, without those of the tools.
+pub(super) async fn count_keys(target: &Client) -> Result<u64, Error> {
+    let (mut count, mut rest) = (0, Some(target.list("").limit(LIST_LIMIT_MAX)));
+    while let Some(page) = next_page(&mut rest).await? {
+        let keys = page.keys.iter().filter(|it| !is_bookkeeping(&it.key));
+        count += keys.count() as u64;
+    }
+    Ok(count)
+}
+
+/// Returns the first page of `rest`, and leaves the remainder of the listing there.
+async fn next_page(rest: &mut Option<List>) -> Result<Option<KeyPage>, Error> {
+    let Some(list) = rest.take() else {
+        return Ok(None);
+    };
+    let page = patiently(|| list.page()).await?;
+    *rest = page.next.as_ref().map(|last| list.after(last));
+    Ok(Some(page))
+}
+
 /// Visits each key that the token may read, with its value and whether it expires.
 async fn for_each_entry(
     target: &Client,
     mut visit: impl FnMut(&Key, &[u8], bool),
 ) -> Result<(), Error> {
-    if !target
-        .list("")
-        .limit(1)
-        .values()
-        .await
-        .is_err_and(|error| is_forbidden(&error))
-    {
-        let mut entries = target.list("").limit(RANGE_KEYS_MAX).stream_values();
-        while let Some(entry) = entries.try_next().await? {
+    let mut list = target.list("").limit(RANGE_KEYS_MAX);
+    loop {
+        let page = match patiently(|| list.values()).await {
+            Err(error) if lacks_right(&error) => break,
+            page => page?,
+        };
+        for entry in &page.values {
             visit(&entry.key, &entry.value(), entry.ttl.is_some());
         }
-        return Ok(());
+        let Some(last) = page.next else { return Ok(()) };
+        list = list.after(last);
     }
     // A page with values needs the right to its whole range. A listing leaves the other keys out.
-    let mut pages = target.list("").stream_with_ttl().try_chunks(LIST_LIMIT_MAX);
-    while let Some(page) = pages.try_next().await.map_err(|failed| failed.1)? {
-        for group in groups(page, |listed| usize::try_from(listed.size).unwrap_or(0)) {
-            let entries = target
-                .get_many(group.iter().map(|listed| &listed.key))
-                .await?;
+    let mut rest = Some(list.limit(LIST_LIMIT_MAX));
+    while let Some(page) = next_page(&mut rest).await? {
+        for group in groups(page.keys, |listed| {
+            usize::try_from(listed.size).unwrap_or(0)
+        }) {
+            let keys: Vec<_> = group.iter().map(|listed| listed.key.clone()).collect();
+            let entries = patiently(|| target.get_many(&keys)).await?;
             for (listed, entry) in group.iter().zip(entries) {
                 if let Some(entry) = entry {
                     visit(&listed.key, &entry.value, listed.ttl.is_some());

@@ -8,7 +8,7 @@ use std::{future::pending, process, time::Duration};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use crate::failure::{Exit, Failure};
@@ -16,6 +16,9 @@ use crate::failure::{Exit, Failure};
 /// The time that a command has to end after SIGTERM. It may be blocked by a pipe, and Docker kills it after ten
 /// seconds.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The time in which further signals count as the first one. `timeout -s INT` signals both the process and its group.
+const ECHO_TIME: Duration = Duration::from_millis(500);
 
 /// Tells whether the command was told to stop.
 #[derive(Clone)]
@@ -82,6 +85,12 @@ impl Interrupt {
                 sleep(TERMINATION_TIMEOUT).await;
                 "terminated: ended without cleaning up"
             } else {
+                let echoes = async {
+                    loop {
+                        signals.next().await;
+                    }
+                };
+                let _ = timeout(ECHO_TIME, echoes).await;
                 signals.next().await;
                 "interrupted twice: ended at once"
             };

@@ -34,7 +34,11 @@ fn blocks() -> Vec<Block> {
 }
 
 fn frames(blocks: Vec<Block>) -> Vec<Vec<u8>> {
-    let (mut encoder, header) = Encoder::begin(0);
+    frames_at(0, blocks)
+}
+
+fn frames_at(time_ms: u64, blocks: Vec<Block>) -> Vec<Vec<u8>> {
+    let (mut encoder, header) = Encoder::begin(time_ms);
     let mut frames = vec![header];
     frames.extend(blocks.into_iter().map(|block| encoder.block(block)));
     frames.push(encoder.end());
@@ -85,7 +89,7 @@ impl File {
 #[track_caller]
 fn assert_incomplete(ran: &Ran) {
     assert!(matches!(ran.code, Some(4..=6)), "{ran:?}");
-    assert!(ran.stderr.contains("--resume"), "{ran:?}");
+    assert!(ran.stderr.contains("repeat the command"), "{ran:?}");
 }
 
 #[test]
@@ -124,7 +128,6 @@ fn restore_fails_with_any_error_of_the_server() {
     for code in [
         ErrorCode::MemoryFull,
         ErrorCode::DiskFull,
-        ErrorCode::Overloaded,
         ErrorCode::Forbidden,
         ErrorCode::ShardUnavailable,
         ErrorCode::OutcomeUnknown,
@@ -159,7 +162,7 @@ fn resumed_restore_skips_no_block_that_it_cannot_check() {
     let file = File::with(&frames(blocks()).concat());
     let resume = ["--retries=0", "restore", "--resume", &file.path];
     let fake = Fake::with([("6/0000", &b"6/0000"[..])]);
-    fake.answer_transactions(answer_with(&Problem::new(ErrorCode::Overloaded, "as told")));
+    fake.answer_transactions(answer_with(&Problem::new(ErrorCode::NotReady, "as told")));
     assert_incomplete(&trandb_at(&fake.url(), &resume));
 
     let fake = Fake::with([("6/0000", &b"other!"[..])]);
@@ -199,6 +202,63 @@ fn invalid_backup_is_neither_verified_nor_restored() {
         trandb_fed(&fake.url(), &["backup", "verify", "-"], &bytes).fails_with(4);
         assert_incomplete(&trandb_fed(&fake.url(), &["restore", "-"], &bytes));
     }
+}
+
+/// Writes a backup with `keys` keys of the second `time` into `folder`.
+fn save(folder: &TempDir, name: &str, time: usize, keys: usize) {
+    let bytes = frames_at(1_000 * time as u64, vec![block(time, keys)]).concat();
+    fs::write(folder.path().join(name), bytes).expect("writable");
+}
+
+#[test]
+fn directory_gives_its_newest_backup_unless_that_has_lost_most_keys() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().to_str().expect("UTF-8");
+    let restore = |fake: &Fake| trandb_at(&fake.url(), &["restore", path, "--json"]);
+    let refusal = || restore(&Fake::start()).fails_with(4);
+    assert!(refusal().contains(r#""reason":"no_backup""#));
+
+    // Neither names nor the order of writing tell the age.
+    save(&folder, "before-the-loss", 2, 60);
+    save(&folder, "largest.backup", 1, 100);
+    fs::write(folder.path().join("notes"), "no backup").expect("writable");
+    let fake = Fake::start();
+    assert!(restore(&fake).stderr.contains("/before-the-loss"));
+    assert_eq!(fake.entries(), entries(&[block(2, 60)]));
+    trandb(&["backup", "verify", path]).ok();
+
+    save(&folder, "grown.backup", 3, 30);
+    save(&folder, "newest.backup", 4, 10);
+    let error = refusal();
+    for part in ["choice_needed", "/before-the-loss", "/newest.backup"] {
+        assert!(error.contains(part), "{error}");
+    }
+
+    let cut = &frames_at(5_000, blocks())[..2].concat();
+    fs::write(folder.path().join("cut.backup"), cut).expect("writable");
+    let error = refusal();
+    for part in ["invalid_backup", "/newest.backup"] {
+        assert!(error.contains(part), "{error}");
+    }
+    trandb(&["backup", "verify", path]).fails_with(4);
+}
+
+#[test]
+fn same_command_continues_with_the_backup_that_it_began() {
+    let (folder, fake) = (tempfile::tempdir().expect("a folder"), Fake::start());
+    let path = folder.path().to_str().expect("UTF-8");
+    save(&folder, "first", 1, 9);
+    fake.tear_transactions(2);
+    trandb_at(&fake.url(), &["restore", path]).fails_with(3);
+    fake.tear_transactions(u64::MAX);
+    save(&folder, "second", 2, 9);
+
+    let before = fake.entries();
+    let dry = trandb_at(&fake.url(), &["restore", path, "--dry-run"]);
+    assert!(dry.stderr.contains("would add 1 key to"), "{dry:?}");
+    assert_eq!(fake.entries(), before);
+    trandb_at(&fake.url(), &["restore", path]).ok();
+    assert_eq!(fake.entries(), entries(&[block(1, 9)]));
 }
 
 async fn serve(response: ResponseTemplate) -> MockServer {

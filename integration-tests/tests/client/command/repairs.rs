@@ -3,6 +3,11 @@
 use std::fs;
 
 use tempfile::NamedTempFile;
+use trandb_client::{
+    Client, TransactionOps,
+    claim::{Claim, ClaimAction, ClaimPurpose},
+    predicate::Predicates,
+};
 use trandb_common::limits::RANGE_KEYS_MAX;
 
 use super::{Shell, file, json, sum};
@@ -95,6 +100,48 @@ fn repair_beyond_the_prefix_of_a_mirror_only_adds_keys() {
     ] {
         assert_eq!(repair(&shell, &backup, options), expected, "{options}");
     }
+}
+
+#[test]
+fn dry_run_lists_the_writes_and_a_busy_key_stops_no_other() {
+    let shell = Shell::with(["p/a", "p/b", "p/lost"]);
+    let backup = backup_of(&shell);
+    let command = format!("restore {} --prefix p/ --replace", backup.path().display());
+    shell.feed("txn", "put p/a 2\nput p/b 2\ndelete p/lost");
+    let listed = shell.ok(&format!("{command} --dry-run"));
+    assert_eq!(listed, "replace\tp/a\nreplace\tp/b\ncreate\tp/lost");
+    shell.0.inject("conflict");
+    let ran = shell.feed(&command, "");
+    assert_eq!((ran.code, &*ran.stdout), (Some(3), "skipped\tp/a\n"));
+    assert_eq!(shell.ok("get --prefix p/"), "p/a\t2\np/b\t1\np/lost\t1");
+}
+
+#[tokio::test]
+async fn database_that_mirrors_a_prefix_repairs_its_own_keys() {
+    let shell = Shell::with(["own", "prices/tea"]);
+    let client = Client::connect(format!("http://{}", shell.0.address())).expect("legal");
+    let id = client.cluster_overview().await.expect("answered").database;
+    let state = serde_json::json!({
+        "key_prefix": "prices/", "cursor": null, "time": 0, "target": { "id": id, "recoveries": 0 }
+    });
+    shell.ok(&format!("put trandb/mirror {state}"));
+    let backup = backup_of(&shell);
+    shell.feed("txn", "put own 2\nput prices/tea 2\nput prices/new 2");
+    let mut predicates = Predicates::default();
+    predicates.set_claim(
+        Claim::new(1.into(), "prices/", ClaimPurpose::Mirror),
+        ClaimAction::Take,
+    );
+    let nothing = TransactionOps::default();
+    client
+        .commit_under_new_id(&nothing, &predicates)
+        .await
+        .expect("claimed");
+    assert_eq!(repair(&shell, &backup, " --replace"), Ok([0, 1, 0, 0, 0]));
+    assert_eq!(
+        repair(&shell, &backup, "own --replace"),
+        Ok([0, 0, 0, 1, 0])
+    );
 }
 
 #[test]

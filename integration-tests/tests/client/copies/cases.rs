@@ -324,7 +324,7 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
         target.delay("/values", seconds(4));
         let (restored, ()) = tokio::join!(restore(&client, &mut moment, false), async {
             sleep(seconds(5)).await;
-            client.delete(deleted).await.expect("deleted");
+            super::restoring::write_under_claim(&client, deleted, None).await;
         });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
     }

@@ -1,6 +1,6 @@
-//! `trandb restore` and `trandb backup verify` on archives with gaps and wrong clocks.
+//! `trandb restore` and `trandb backup verify` on archives with gaps and wrong clocks, and beside single backups.
 
-use std::{fs, path::Path, process::Stdio, time::Duration};
+use std::{fs, process::Stdio, time::Duration};
 
 use serde_json::json;
 use tokio::time::sleep;
@@ -10,7 +10,7 @@ use trandb_server::TestServer;
 
 use super::{
     HOUR_MS, Seen,
-    followed::Followed,
+    followed::{Followed, KEEP},
     site::{Loss, Site, TrueClock},
 };
 
@@ -58,7 +58,7 @@ async fn restore_after_a_gap_needs_its_moment_and_resumes_with_it() {
     let record = json!({ "time": moment.time(), "moment": moment.place() });
     run(&format!("put trandb/restore {record}"), 0);
     run(&format!("restore @ --resume --at {after}"), 3);
-    run("restore @ --resume", 0);
+    run("restore @", 0);
     assert_eq!(run("get --prefix=", 0), "k\told\n");
 
     fs::write(followed.chains()[0].join("base.backup"), "damaged").expect("written");
@@ -98,36 +98,49 @@ async fn time_that_a_clock_has_shown_twice_needs_its_occurrence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn advice_for_a_chain_leads_to_its_changes() {
+async fn directory_of_a_chain_gives_its_changes() {
     let ((source, mut followed), server) = (start(-20), TestServer::start());
     save(&source, &mut followed, "base").await;
     save(&source, &mut followed, "changed").await;
     followed.stop().await;
-    let run = |arguments: &[&str], code| {
-        let ran = run_cli(server.address(), arguments, Stdio::null());
-        assert_eq!(ran.code, Some(code), "{arguments:?}: {ran:?}");
-        ran.stdout + &ran.stderr
-    };
-    let restore = |path: &Path, code| run(&["restore", path.to_str().expect("UTF-8")], code);
-    let word_after = |text: &str, words| {
-        let (_, rest) = text.split_once(words).expect(text);
-        rest.split([' ', ',']).next().expect("a word").to_owned()
-    };
-
     // A copy from an object store may have any name.
     let chain = followed.chains().remove(0);
     let renamed = chain.with_file_name("download");
     fs::rename(chain, &renamed).expect("moved");
-    let name = word_after(&restore(&renamed, 4), "under the name ");
-    let chain = renamed.with_file_name(name);
-    fs::rename(renamed, &chain).expect("moved");
+    for (path, value) in [(renamed.join("base.backup"), "base"), (renamed, "changed")] {
+        let run = |arguments: &[&str]| run_cli(server.address(), arguments, Stdio::null());
+        let ran = run(&["restore", path.to_str().expect("UTF-8")]);
+        assert_eq!(ran.stderr.contains("warning"), value == "base", "{ran:?}");
+        assert_eq!(run(&["get", "k"]).stdout, value, "{ran:?}");
+        run(&["delete", "k"]);
+    }
+}
 
-    let archive = word_after(&restore(&chain, 4), "name the directory ");
-    restore(Path::new(&archive), 0);
-    assert_eq!(run(&["get", "k"], 0), "changed");
-    run(&["delete", "k"], 0);
+#[tokio::test(start_paused = true)]
+async fn mixture_gives_its_newest_state_but_no_database_that_has_lost_its_keys() {
+    let ((source, mut followed), server) = (start(-20), TestServer::start());
+    for key in ["a", "b"] {
+        source.client().put(key, "v").await.expect("written");
+    }
+    save(&source, &mut followed, "followed").await;
+    followed.stop().await;
+    let dry_run = |followed: &Followed, code| run(&server, followed, "restore @ --dry-run", code);
+    assert!(dry_run(&followed, 0).contains("would restore 3 keys"));
 
-    let warning = restore(&chain.join("base.backup"), 0);
-    assert_eq!(word_after(&warning, "name the directory "), archive);
-    assert_eq!(run(&["get", "k"], 0), "base");
+    // The gap is no longer recent once a second chain follows it.
+    source.restart(Loss::All, async |_| {}).await;
+    save(&source, &mut followed, "after the loss").await;
+    sleep(KEEP / 2).await;
+    followed.stop().await;
+    let refusal = dry_run(&followed, 4);
+    assert!(refusal.contains("has 1 key, but"), "{refusal}");
+    let advice = refusal.split('`').nth(1).expect("an advice");
+    run(&server, &followed, &format!("restore {advice}"), 0);
+    assert_eq!(run(&server, &followed, "get k", 0), "followed");
+
+    for command in ["put k newest", "backup @/single", "delete --all"] {
+        run(&server, &followed, command, 0);
+    }
+    assert!(run(&server, &followed, "restore @", 0).contains("/single"));
+    assert_eq!(run(&server, &followed, "get k", 0), "newest");
 }

@@ -1,13 +1,28 @@
 //! A restore that is killed and resumed, while its target and its archive change.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
+use bytes::Bytes;
 use fastrand::Rng;
+use http::{Request, Response};
+use serde_json::json;
 use tokio::time::sleep;
 use trandb_archive::{
     Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Time, restore,
 };
 use trandb_backup::{Block, RESTORE_KEY};
+use trandb_client::{
+    Client, Endpoint, Key, Mutation, Problem, Reason, RetryPolicy, TowerTransport, TransactionOps,
+    Transport, TransportError, Value, claim::ClaimAction, predicate::Predicates,
+};
+use trandb_common::{ErrorCode, PROBLEM_CONTENT_TYPE};
+use trandb_integration_tests::in_process::InProcessServer;
 
 use super::{
     Seen, World,
@@ -63,7 +78,7 @@ async fn attempt(
     let (fuse, size) = (Arc::<Fuse>::default(), rng.usize(1..4));
     let (client, rest) = (target.client_with(&fuse), Block::new());
     fuse.arm(dies_at);
-    fuse.guard(restore(
+    fuse.guard(Box::pin(restore(
         &client,
         &mut SmallBlocks {
             moment,
@@ -72,8 +87,28 @@ async fn attempt(
             is_pipe: rng.u8(..3) == 0,
         },
         resumes,
-    ))
+    )))
     .await
+}
+
+/// Puts or deletes a key behind the back of a restore.
+pub(super) async fn write_under_claim(client: &Client, key: &str, value: Option<&str>) {
+    let key = Key::new(key).expect("legal");
+    let write = match value {
+        Some(value) => Mutation::put(key, Value::try_from(value).expect("small"), None),
+        None => Mutation::Delete { key },
+    };
+    let operations = TransactionOps {
+        writes: vec![write],
+        ..TransactionOps::default()
+    };
+    let (mut claims, mut predicates) = (
+        client.list_claims().await.expect("listed"),
+        Predicates::default(),
+    );
+    predicates.set_claim(claims.pop().expect("a claim"), ClaimAction::Use);
+    let written = client.commit_under_new_id(&operations, &predicates).await;
+    written.expect("written");
 }
 
 impl World {
@@ -89,9 +124,12 @@ impl World {
         for round in 0.. {
             let expected = read(&mut moment, self.clock.now());
             let dies_at = if round < 3 { self.rng.u64(1..40) } else { 0 };
-            if let Some(result) = attempt(target, moment, round > 0, dies_at, &mut self.rng).await {
+            // An attempt that was killed at its last response is complete, and has left no record.
+            let resumes = round > 0 && !keys_of(&client, 0).await.contains_key(RESTORE_KEY);
+            if let Some(result) = attempt(target, moment, resumes, dies_at, &mut self.rng).await {
                 result.expect("restored");
                 assert_same(&keys_of(&client, self.clock.now()).await, &expected);
+                assert_eq!(client.list_claims().await.expect("listed"), []);
                 self.seen.add(if round > 0 {
                     "resumed restore"
                 } else {
@@ -123,13 +161,15 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// Resumes with another moment, or after a client's write. Neither may succeed.
+    /// Lets a client write, and resumes with another moment, or with a foreign key. None of them may succeed.
     async fn resume_wrongly(&mut self, target: &Site, place: MomentPlace, expected: &Keys) {
         let (client, archive) = (target.client(), self.followed.archive());
-        let Some(record) = RestoreRecord::read(&client).await.expect("read") else {
+        let Some((record, _)) = RestoreRecord::read(&client).await.expect("read") else {
             return;
         };
-        assert_eq!(record.moment().map(|it| it.time()), Some(place.time()));
+        assert_eq!(record.moment.map(|it| it.time()), Some(place.time()));
+        let refused = client.put("intruder", "v").await.expect_err("claimed");
+        assert_eq!(refused.reason(), Some(Reason::Claimed));
         let before = keys_of(&client, 0).await;
         if let Some(other) = archive
             .moment(None)
@@ -151,7 +191,7 @@ impl World {
             && values(&read(&mut again, 0)) == values(expected)
             && self.rng.u8(..3) == 0
         {
-            client.put("intruder", "v").await.expect("written");
+            write_under_claim(&client, "intruder", Some("v")).await;
             let failed = attempt(target, again, true, 0, &mut self.rng).await;
             assert!(
                 matches!(
@@ -160,23 +200,29 @@ impl World {
                 ),
                 "{failed:?}"
             );
-            client.delete("intruder").await.expect("deleted");
+            write_under_claim(&client, "intruder", None).await;
             self.seen.add("restore that differs");
         }
     }
+}
+
+/// A source with some keys, and its archive.
+async fn archived_source(clock: TrueClock, rng: &mut Rng) -> (Source, Followed) {
+    let (mut source, mut followed) = (Source::start(clock), Followed::new(clock, &Seen::default()));
+    for _ in 0..8 {
+        source.write(rng).await;
+    }
+    followed.ensure_running(&source.site);
+    sleep(Duration::from_secs(2)).await;
+    followed.kill().await;
+    (source, followed)
 }
 
 /// A part of the keys without the record would be backed up, and displace the whole backups.
 #[tokio::test(start_paused = true)]
 async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
     let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
-    let (mut source, mut followed) = (Source::start(clock), Followed::new(clock, &Seen::default()));
-    for _ in 0..8 {
-        source.write(&mut rng).await;
-    }
-    followed.ensure_running(&source.site);
-    sleep(Duration::from_secs(2)).await;
-    followed.kill().await;
+    let (source, followed) = archived_source(clock, &mut rng).await;
     let moment = || followed.archive().moment(None).expect("a moment");
     let (whole, mut failures) = (values(source.present()), 0);
     for second in 0..8 {
@@ -197,4 +243,107 @@ async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
         assert_eq!(values(&keys_of(&target.client(), 0).await), whole);
     }
     assert!(failures > 0, "no loss has interrupted a restore");
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_that_comes_just_before_the_claim_leaves_the_target_alone() {
+    let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
+    let (_, followed) = archived_source(clock, &mut rng).await;
+    let target = Site::start("target", clock);
+    let (client, moment) = (
+        target.client(),
+        followed.archive().moment(None).expect("a moment"),
+    );
+    target.delay("/transactions", Duration::from_secs(2));
+    let (refused, ()) = tokio::join!(attempt(&target, moment, false, 0, &mut rng), async {
+        sleep(Duration::from_secs(1)).await;
+        client.put("early", "v").await.expect("written");
+    });
+    assert!(
+        matches!(
+            refused,
+            Some(Err(Error::Restore(RestoreError::NotEmpty(_))))
+        ),
+        "{refused:?}"
+    );
+    assert_eq!(keys_of(&client, 0).await.len(), 1);
+    assert_eq!(client.list_claims().await.expect("listed"), []);
+}
+
+/// An earlier release leaves a record without a claim, and so does an operator who gives a restore up.
+#[tokio::test(start_paused = true)]
+async fn restore_without_a_claim_takes_one_unless_clients_have_written() {
+    let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
+    let (_, followed) = archived_source(clock, &mut rng).await;
+    for (is_pipe, is_in_use) in [(false, false), (false, true), (true, false), (true, true)] {
+        let target = Site::start("target", clock);
+        let client = target.client();
+        let origin = || SmallBlocks {
+            moment: followed.archive().moment(None).expect("a moment"),
+            size: 1,
+            rest: Block::new(),
+            is_pipe,
+        };
+        let record = json!({ "time": origin().time() }).to_string();
+        client.put(RESTORE_KEY, record).await.expect("written");
+        let (key, value, _) = origin()
+            .next_block()
+            .expect("read")
+            .expect("a key")
+            .remove(0);
+        client.put(key, value).await.expect("written");
+        if is_in_use {
+            client.put("foreign", "v").await.expect("written");
+        }
+        let mut origin = origin();
+        target.delay("/transactions", Duration::from_secs(2));
+        let mut was_claimed = false;
+        let restored = tokio::select! {
+            restored = restore(&client, &mut origin, false) => restored,
+            () = async { loop {
+                sleep(Duration::from_millis(700)).await;
+                was_claimed |= !client.list_claims().await.expect("listed").is_empty();
+            }} => unreachable!(),
+        };
+        let case = format!("pipe {is_pipe}, in use {is_in_use}: {restored:?}");
+        assert_eq!(restored.is_err(), is_in_use, "{case}");
+        assert_eq!(was_claimed, is_pipe || !is_in_use, "{case}");
+        assert_eq!(client.list_claims().await.expect("listed"), [], "{case}");
+    }
+}
+
+/// Refuses every other request, like a server at a token's rate.
+struct Rated(InProcessServer, AtomicU64);
+
+impl Transport for Rated {
+    async fn send(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, TransportError> {
+        if self.1.fetch_add(1, Relaxed) % 2 == 1 {
+            let server = TowerTransport::new(self.0.app.clone());
+            return server.send(endpoint, request).await;
+        }
+        let problem = Problem::new(ErrorCode::Overloaded, "as told");
+        let response = Response::builder().status(problem.status);
+        let response = response.header("content-type", PROBLEM_CONTENT_TYPE);
+        let body = serde_json::to_vec(&problem).expect("JSON");
+        Ok(response.body(body.into()).expect("legal"))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restore_waits_out_a_rate_at_every_request() {
+    let (_, followed) = archived_source(TrueClock::start(), &mut Rng::with_seed(1)).await;
+    let mut moment = followed.archive().moment(None).expect("a moment");
+    let rated = Rated(InProcessServer::new(&[]), AtomicU64::new(0));
+    let client = Client::builder().retries(RetryPolicy::none());
+    let client = client.transport(rated).build().expect("legal");
+    for resumes in [false, true] {
+        moment.rewind().expect("readable");
+        restore(&client, &mut moment, resumes)
+            .await
+            .expect("restored");
+    }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     context::Context,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Refusal},
     io::{interrupt::Interrupt, output::Output, progress::KeyProgress},
     options::global::Global,
 };
@@ -29,8 +29,8 @@ const PROBLEM_BYTES_MAX: u64 = 64 * 1024;
 pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Summary, Failure> {
     let mut output = Output::open(path)?;
     if output.is_terminal() {
-        let failure = Failure::new(
-            Exit::Refused,
+        let failure = Failure::refused(
+            Refusal::WrongFlag,
             "a backup is binary, and is not written to a terminal",
         );
         return Err(failure.with_hint("name a file, or pipe it into another command"));
@@ -62,7 +62,7 @@ fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
         "no backup was saved: the database is empty or has only a part of its keys, and {} may be their last copy",
         path.display()
     );
-    Err(Failure::new(Exit::Refused, what).with_hint("name another file"))
+    Err(Failure::refused(Refusal::LastCopy, what).with_hint("name another file"))
 }
 
 /// Asks one endpoint after another.

@@ -9,7 +9,7 @@ use trandb_backup::{Block, Decoder, InvalidBackup};
 
 use super::summary::{Contents, Summary, count_block};
 use crate::{
-    failure::{Exit, Failure},
+    failure::{Failure, Refusal},
     io::{
         progress::KeyProgress,
         source::{Source, cannot_read},
@@ -107,6 +107,9 @@ impl BackupFile {
     }
 
     fn invalid(&self, error: InvalidBackup) -> Failure {
-        Failure::new(Exit::Refused, format!("{} {error}", self.source.name))
+        Failure::refused(
+            Refusal::InvalidBackup,
+            format!("{} {error}", self.source.name),
+        )
     }
 }

@@ -3,31 +3,35 @@
 use std::{path::Path, time::Duration};
 
 use serde_json::json;
-use trandb_archive::{Archive, Break, Follower, Period, Place, Progress};
+use trandb_archive::{Archive, Break, Error, Follower, Period, Place, Progress};
 
+use super::{directory::single_backups, file};
 use crate::{
     commands::following::{Following, Lag, future_warning},
     context::Context,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Refusal},
     io::{output::Output, print::as_json},
     options::global::Global,
 };
+
+/// The retention time of an archive that has none yet.
+const KEEP_DEFAULT: Duration = Duration::from_hours(24);
 
 /// Follows until a signal, or until a failure that would last.
 pub(super) async fn follow(
     context: &Context,
     global: &Global,
     directory: &Path,
-    keep: Duration,
+    keep: Option<Duration>,
     options: &Following,
 ) -> Result<(), Failure> {
     let place = Place::Endpoints(global.endpoint.iter().map(ToString::to_string).collect());
-    let follower = Follower::new(
-        context.client.clone(),
-        place,
-        Archive::create(directory)?,
-        keep,
-    );
+    let archive = Archive::create(directory)?;
+    let keep = match keep {
+        Some(keep) => keep,
+        None => archive.retention()?.unwrap_or(KEEP_DEFAULT),
+    };
+    let follower = Follower::new(context.client.clone(), place, archive, keep);
     let lag = Lag::new(
         options,
         "trandb_backup_followed_timestamp_seconds",
@@ -57,7 +61,11 @@ pub(super) async fn follow(
 
 /// Reads all files of an archive, and prints the periods that it can restore. Then it fails for its defects.
 pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
-    let (verified, mut output) = (Archive::new(directory).verify()?, Output::stdout());
+    let verified = match Archive::new(directory).verify() {
+        Err(empty @ Error::Empty(_)) => return verify_files(directory, empty, json),
+        verified => verified?,
+    };
+    let mut output = Output::stdout();
     for period in &verified.periods {
         output.write(&describe(period, json)?)?;
     }
@@ -69,13 +77,35 @@ pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
     let all = defects.fold(first.summary(), |all, next| {
         format!("{all}; {}", next.summary())
     });
-    let failure = Failure::new(first.exit, all);
-    Err(match first.exit {
-        Exit::Refused if !verified.periods.is_empty() => {
-            failure.with_hint("the moments that are listed can still be restored")
-        }
-        _ => failure,
+    if first.exit != Exit::Refused {
+        return Err(Failure::new(first.exit, all));
+    }
+    let failure = Failure::refused(Refusal::InvalidBackup, all);
+    Err(match verified.periods[..] {
+        [] => failure,
+        _ => failure.with_hint("the moments that are listed can still be restored"),
     })
+}
+
+/// Reads the single backups of a directory without an archive. Fails with `empty` if it has none.
+fn verify_files(directory: &Path, empty: Error, json: bool) -> Result<(), Failure> {
+    let mut defects = Vec::new();
+    let files = single_backups(directory, &mut defects)?;
+    for state in &files {
+        match file::verify(&state.path) {
+            Ok(mut summary) => {
+                summary.from = Some(state.to_string());
+                summary.say(&format!("{state}: verified"), json)?;
+            }
+            Err(failure) if failure.exit == Exit::Refused => defects.push(failure.summary()),
+            Err(failure) => return Err(failure),
+        }
+    }
+    match (&files[..], &defects[..]) {
+        ([], []) => Err(empty.into()),
+        (_, []) => Ok(()),
+        _ => Err(Failure::refused(Refusal::InvalidBackup, defects.join("; "))),
+    }
 }
 
 fn describe(period: &Period, json: bool) -> Result<Vec<u8>, Failure> {

@@ -2,6 +2,7 @@
 //!
 //! Tests: `tests/it/backup.rs` and `integration-tests/tests/cluster/backups.rs`.
 
+mod directory;
 mod download;
 mod file;
 mod follow;
@@ -33,8 +34,9 @@ Examples:
 
 pub(crate) const RESTORE_HELP: &str = "\
 Examples:
+  trandb restore backups                     the newest state in the directory; repeat it after an interruption
+  trandb restore backups --dry-run           says which state that is
   trandb restore monday.backup
-  trandb restore backups                     the last moment of `trandb backup --follow`
   trandb restore backups --at 2030-01-31T12:00:00Z
   trandb restore backups --at '5m ago' --prefix user/";
 
@@ -49,9 +51,9 @@ pub(crate) struct Backup {
     #[arg(long, value_name = "DIRECTORY")]
     follow: Option<PathBuf>,
     /// How far back a continuous backup can be restored. Older files are deleted. If the backup has missed changes, the
-    /// last files before that gap are kept longer
-    #[arg(long, value_name = "TIME", value_parser = time_limit, default_value = "24h")]
-    keep: Duration,
+    /// last files before that gap are kept longer [default: the time that the directory was last followed with, or 24h]
+    #[arg(long, value_name = "TIME", value_parser = time_limit)]
+    keep: Option<Duration>,
     #[command(flatten)]
     following: Following,
     #[command(subcommand)]
@@ -62,7 +64,7 @@ pub(crate) struct Backup {
 enum BackupCommand {
     /// Check that a backup is complete and undamaged; the exit code is 4 if it is not
     Verify {
-        /// Backup file, `-` for standard input, or the directory of a continuous backup
+        /// Backup file, `-` for standard input, or a directory with backups
         file: PathBuf,
     },
 }

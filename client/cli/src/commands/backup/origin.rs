@@ -1,18 +1,13 @@
 //! The source of the keys that a restore reads: a backup, or one moment of a continuous backup.
 
-use std::path::Path;
-
-use trandb_archive::{Archive, Choice, Moment, MomentPlace, NamedChain, Time};
+use trandb_archive::{Moment, MomentPlace, Origin as _, Time};
 use trandb_backup::Block;
 
 use super::{
     file::BackupFile,
     summary::{Summary, count_block},
 };
-use crate::{
-    failure::{Exit, Failure},
-    io::progress::KeyProgress,
-};
+use crate::{failure::Failure, io::progress::KeyProgress};
 
 /// All methods block for the disk.
 pub(super) enum Origin {
@@ -20,30 +15,26 @@ pub(super) enum Origin {
     Moment(Box<Moment>, KeyProgress),
 }
 
+impl From<BackupFile> for Origin {
+    fn from(file: BackupFile) -> Self {
+        Self::File(Box::new(file))
+    }
+}
+
+impl From<Moment> for Origin {
+    fn from(moment: Moment) -> Self {
+        Self::Moment(Box::new(moment), KeyProgress::new(None, false))
+    }
+}
+
 impl Origin {
-    pub(super) fn open(
-        path: &Path,
-        choice: Choice,
-        warnings: &mut Vec<String>,
-    ) -> Result<Self, Failure> {
-        if path.is_dir() {
-            let moment = find(&Archive::new(path), choice, warnings)?;
-            return Ok(Self::Moment(
-                Box::new(moment),
-                KeyProgress::new(None, false),
-            ));
+    /// Reads all keys, and returns to the first.
+    pub(super) fn count_keys(&mut self) -> Result<u64, Failure> {
+        let mut keys = 0;
+        while let Some(block) = self.next_block()? {
+            keys += block.len() as u64;
         }
-        let file = BackupFile::open(path)?;
-        if let Choice::At(..) = choice {
-            let what = "a single backup has one moment only";
-            return Err(Failure::new(Exit::Refused, what)
-                .with_hint("--at needs the directory of `trandb backup --follow`"));
-        }
-        warnings.extend(
-            NamedChain::of_base(path)
-                .map(|chain| format!("this file lacks the changes that lie beside it. {chain}")),
-        );
-        Ok(Self::File(Box::new(file)))
+        self.rewind().map(|()| keys)
     }
 
     /// Removes the progress bar, and returns the counts of the last reading.
@@ -53,35 +44,6 @@ impl Origin {
             Self::Moment(moment, progress) => Summary::new(progress, moment.time().0),
         }
     }
-}
-
-fn find(archive: &Archive, choice: Choice, warnings: &mut Vec<String>) -> Result<Moment, Failure> {
-    // The database may have lost its data in a gap, so the user may want an earlier moment than the last.
-    if choice == Choice::Last
-        && let Some(gaps) = archive.gaps()?
-    {
-        let ends: Vec<_> = gaps.ends_before.iter().map(ToString::to_string).collect();
-        let what = format!(
-            "changes are missing after {}: the database may have lost data then",
-            ends.join(", and after ")
-        );
-        if gaps.is_recent || gaps.is_mixed {
-            let hint = format!(
-                "choose --at with the last moment before the loss, or --at {} for the last of all",
-                gaps.last
-            );
-            return Err(Failure::new(Exit::Refused, what).with_hint(hint));
-        }
-        warnings.push(what);
-    }
-    archive.find(choice).map_err(|error| {
-        if error.is_damage() {
-            Failure::from(error)
-                .with_hint("`trandb backup verify` shows the moments that --at can still restore")
-        } else {
-            error.into()
-        }
-    })
 }
 
 impl trandb_archive::Origin for Origin {

@@ -1,36 +1,43 @@
 //! The command `restore`.
 
-use std::{num::NonZeroUsize, path::PathBuf};
+use std::{
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use tokio::task::spawn_blocking;
-use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Time};
+use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Time, rehearse_restore};
 
 use super::{
+    directory::{self, State, Wanted},
+    file::BackupFile,
     origin::Origin,
-    repair::{Newer, repair},
+    repair::{Newer, Repair},
 };
 use crate::{
     commands::following::future_warning,
     context::Context,
-    failure::{Exit, Failure},
-    io::{interrupt::Interrupt, progress},
+    failure::{Exit, Failure, Refusal},
+    io::{escape, interrupt::Interrupt, progress},
     options::times::moment,
 };
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Restore {
-    /// Backup file, `-` for standard input, or the directory of a continuous backup
+    /// Backup file, `-` for standard input, or a directory with backups of any kind
     file: PathBuf,
     /// The moment to restore from a continuous backup, such as 2030-01-31T12:00:00Z, 2030-01-31T13:00:00+01:00 or '5m
-    /// ago' [default: the last saved moment]
+    /// ago' [default: the newest state in the directory]
     #[arg(long, value_name = "TIME", value_parser = moment)]
     at: Option<Time>,
     /// If the database's clock was set back, the time of --at may have occurred more than once. Give 1 for its first
     /// occurrence, 2 for the second, and so on
     #[arg(long, value_name = "N", requires = "at")]
     occurrence: Option<NonZeroUsize>,
-    /// Continue an interrupted restore of the same backup and moment
+    /// Continue an interrupted restore whose token could not write the key trandb/restore. Any other restore is
+    /// continued without this flag
     #[arg(long)]
     resume: bool,
     /// Restore only the keys with this prefix, into a database that is in use
@@ -42,34 +49,74 @@ pub(crate) struct Restore {
     /// With --prefix: also overwrite the keys that have changed, and delete those that are new
     #[arg(long, requires = "prefix", conflicts_with = "if_absent")]
     replace: bool,
+    /// Show what would be written and deleted, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// An origin, with the facts that the summary repeats.
+pub(super) struct Opened {
+    pub(super) origin: Origin,
+    /// The file or archive that was chosen in a directory.
+    pub(super) from: Option<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen_with_sigterm()?;
-    let (mut origin, warnings) = tokio::select! {
+    let mut opened = tokio::select! {
         () = interrupt.pressed() => return Err(interrupt.failure()),
-        origin = open(context, options) => origin?,
+        opened = open(context, options) => opened?,
     };
-    let Some(prefix) = &options.prefix else {
-        let restored = tokio::select! {
-            biased;
-            () = interrupt.pressed() => Err(interrupt.failure()),
-            restored = trandb_archive::restore(&context.client, &mut origin, options.resume) => restored,
-        };
-        let mut summary = origin.summary();
-        summary.warnings = warnings;
-        restored.map_err(|failure| with_resume_hint(failure, &origin))?;
-        return summary.say("restored", context.json);
-    };
-    let newer = match (options.if_absent, options.replace) {
-        (true, _) => Newer::Keep,
-        (_, true) => Newer::Replace,
-        _ => Newer::Refuse,
-    };
-    tokio::select! {
+    let done = tokio::select! {
         biased;
-        () = interrupt.pressed() => Err(interrupt.failure().with_hint("the repair may be incomplete: repeat the command")),
-        repaired = repair(context, origin, prefix, newer, warnings) => repaired,
+        () = interrupt.pressed() => Err(interrupt.failure()),
+        done = run(context, options, &mut opened) => done,
+    };
+    done.map_err(|failure| match &opened.origin {
+        _ if failure.exit == Exit::Conflict || options.dry_run => failure,
+        // These are found before the first write.
+        origin if failure.refusal().is_some() && origin.can_rewind() => failure,
+        origin => {
+            // A time such as `5m ago` would name another moment.
+            let at = options.at.map(|_| format!(" with --at {}", origin.time()));
+            let what = options.prefix.as_ref().map_or("restore", |_| "repair");
+            failure.with_hint(format!(
+                "the {what} is incomplete: repeat the command{}",
+                at.unwrap_or_default()
+            ))
+        }
+    })
+}
+
+async fn run(context: &Context, options: &Restore, opened: &mut Opened) -> Result<(), Failure> {
+    if let Some(prefix) = &options.prefix {
+        let newer = match (options.if_absent, options.replace) {
+            (true, _) => Newer::Keep,
+            (_, true) => Newer::Replace,
+            _ => Newer::Refuse,
+        };
+        let repair = Repair {
+            prefix,
+            newer,
+            is_dry_run: options.dry_run,
+        };
+        return repair.run(context, opened).await;
+    }
+    let (target, origin) = (&context.client, &mut opened.origin);
+    let restored = if options.dry_run {
+        rehearse_restore(target, origin, options.resume)
+            .await
+            .map(Some)
+    } else {
+        let restored = trandb_archive::restore(target, origin, options.resume);
+        Box::pin(restored).await.map(|()| None)
+    };
+    let mut summary = origin.summary();
+    (summary.from, summary.warnings) = (opened.from.clone(), opened.warnings.clone());
+    match restored? {
+        Some(present) => summary.say_dry_run(present, context.json),
+        None => summary.say("restored", context.json),
     }
 }
 
@@ -93,49 +140,67 @@ async fn other_database_warning(
     }))
 }
 
-/// Returns the origin with the warnings about it. It prints them, unless the output is JSON.
-async fn open(context: &Context, options: &Restore) -> Result<(Origin, Vec<String>), Failure> {
-    let (path, choice, mut warnings) = (
-        options.file.clone(),
-        choose(context, options).await?,
-        Vec::new(),
-    );
+/// Opens the origin. Prints the choice and the warnings, unless the output is JSON.
+async fn open(context: &Context, options: &Restore) -> Result<Opened, Failure> {
+    let (path, wanted) = (options.file.clone(), wanted(context, options).await?);
     let opened = spawn_blocking(move || {
-        Origin::open(&path, choice, &mut warnings).map(|origin| (origin, warnings))
+        let mut warnings = Vec::new();
+        let opened = open_path(&path, wanted, &mut warnings);
+        (opened, warnings)
     });
-    let (origin, mut warnings) = opened.await.map_err(|error| Failure::internal(&error))??;
+    let (opened, mut warnings) = opened.await.map_err(|error| Failure::internal(&error))?;
+    let (origin, state) =
+        opened.map_err(|failure| warnings.iter().fold(failure, Failure::with_hint))?;
     warnings.extend(future_warning(origin.time()));
     warnings.extend(other_database_warning(context, options, &origin).await?);
-    for warning in warnings.iter().filter(|_| !context.json) {
-        progress::say(format!("warning: {warning}\n").as_bytes());
+    let choice = state.iter().map(|state| format!("reading {state}"));
+    let lines = choice.chain(warnings.iter().map(|it| format!("warning: {it}")));
+    for line in lines.filter(|_| !context.json) {
+        progress::say(format!("{}\n", escape::message(&line)).as_bytes());
     }
-    Ok((origin, warnings))
-}
-
-/// A resume goes on with the moment of the interrupted restore.
-async fn choose(context: &Context, options: &Restore) -> Result<Choice, Failure> {
-    let named = options.at.map(|at| Choice::At(at, options.occurrence));
-    if !options.resume || !options.file.is_dir() {
-        return Ok(named.unwrap_or(Choice::Last));
-    }
-    let recorded = RestoreRecord::read(&context.client)
-        .await?
-        .and_then(|record| record.moment());
-    let again = recorded.filter(|place| {
-        options.at.is_none_or(|at| at == place.time()) && options.occurrence.is_none()
-    });
-    again.map(Choice::Again).or(named).ok_or_else(|| {
-        let what = "the database has no record of an interrupted restore from a directory";
-        Failure::new(Exit::Refused, what)
-            .with_hint("name the moment with --at, or leave --resume out")
+    Ok(Opened {
+        origin,
+        from: state.map(|state| state.path.display().to_string()),
+        warnings,
     })
 }
 
-fn with_resume_hint(failure: Failure, origin: &Origin) -> Failure {
-    let resume = match origin {
-        _ if failure.exit == Exit::Conflict => return failure,
-        Origin::Moment(moment, _) => format!("--resume --at {}", moment.time()),
-        Origin::File(_) => "--resume".to_owned(),
+/// Blocks for the disk.
+fn open_path(
+    path: &Path,
+    wanted: Wanted,
+    warnings: &mut Vec<String>,
+) -> Result<(Origin, Option<State>), Failure> {
+    if path.is_dir() {
+        return directory::choose(path, wanted, warnings).map(|(it, state)| (it, Some(state)));
+    }
+    let file = BackupFile::open(path)?;
+    if let Wanted::Moment(_) = wanted {
+        let failure = Failure::refused(Refusal::WrongFlag, "a single backup has one moment only");
+        return Err(failure.with_hint("--at needs the directory of `trandb backup --follow`"));
+    }
+    if Archive::is_base(path) {
+        let warning = "this file lacks the changes that lie beside it: name its directory instead";
+        warnings.push(warning.to_owned());
+    }
+    Ok((file.into(), None))
+}
+
+/// An interrupted restore goes on with its state, although the directory may have newer ones by now.
+async fn wanted(context: &Context, options: &Restore) -> Result<Wanted, Failure> {
+    let named = options.at.map(|at| Choice::At(at, options.occurrence));
+    let named = named.map_or(Wanted::Newest, Wanted::Moment);
+    if options.prefix.is_some() || options.occurrence.is_some() || !options.file.is_dir() {
+        return Ok(named);
+    }
+    let Some((record, _)) = RestoreRecord::read(&context.client).await? else {
+        return Ok(named);
     };
-    failure.with_hint(format!("the restore is incomplete: {resume} continues it"))
+    Ok(match (record.moment, options.at) {
+        (None, None) => Wanted::File(record.time),
+        (Some(place), at) if at.is_none_or(|at| at == place.time()) => {
+            Wanted::Moment(Choice::Again(place))
+        }
+        _ => named,
+    })
 }

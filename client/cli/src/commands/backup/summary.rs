@@ -26,10 +26,21 @@ pub(super) struct Summary {
     #[serde(skip)]
     pub(super) contents: Contents,
     pub(super) taken_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) from: Option<String>,
+    #[serde(flatten)]
+    dry_run: Option<DryRun>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) warnings: Vec<String>,
     #[serde(flatten)]
     totals: Totals,
+}
+
+#[derive(Serialize)]
+struct DryRun {
+    dry_run: bool,
+    /// The keys that an interrupted restore has written.
+    present: u64,
 }
 
 /// The facts about a database that are derived from the keys of its backup.
@@ -72,6 +83,8 @@ impl Summary {
             time: Time(taken_at_ms),
             taken_at: humantime::format_rfc3339_seconds(time).to_string(),
             contents: Contents::default(),
+            from: None,
+            dry_run: None,
             warnings: Vec::new(),
             totals: progress.totals(),
         }
@@ -80,6 +93,22 @@ impl Summary {
     /// Whether the backup has keys, and was not taken during an unfinished restore or mirror copy.
     pub(super) fn is_worth_keeping(&self) -> bool {
         self.contents.has_data && !self.contents.lacks_keys
+    }
+
+    /// Reports a restore that has written nothing. The database has `present` keys of the backup.
+    pub(super) fn say_dry_run(mut self, present: u64, json: bool) -> Result<(), Failure> {
+        self.dry_run = Some(DryRun {
+            dry_run: true,
+            present,
+        });
+        let verb = match present {
+            0 => "dry run: would restore".to_owned(),
+            _ => format!(
+                "dry run: would add {} to complete",
+                progress::format_key_count(self.keys - present)
+            ),
+        };
+        self.say(&verb, json)
     }
 
     pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {

@@ -1,0 +1,184 @@
+//! The mark of an unfinished restore in its target: a claim on all keys, and a [`RestoreRecord`].
+//!
+//! The claim keeps clients from writing. The record names the origin, and keeps backups away. Each transaction of the
+//! restore needs both. So it fails if the target has lost its data, or if a later restore has rewritten the record.
+//!
+//! A restore goes without a part that it cannot have. A target of an earlier release has no claims, and a token for
+//! some prefixes may neither claim all keys nor, as a rule, write the record.
+
+use trandb_backup::RESTORE_KEY;
+use trandb_client::{
+    Check, Client, Committed, Key, KeyRange, Mutation, Reason, TransactionOps, Version,
+    claim::{Claim, ClaimAction, ClaimPurpose},
+    predicate::{Predicates, RangeCheck, RangeTest},
+};
+
+use super::{
+    patience::patiently,
+    record::{self, RestoreRecord},
+};
+use crate::error::{Error, RestoreError};
+
+/// The state of a target before a restore writes to it.
+pub(super) struct Found {
+    pub(super) record: Option<(RestoreRecord, Version)>,
+    /// The claim of an earlier restore, or else a new one. `None` if the target has no claims.
+    claim: Option<Claim>,
+    /// Whether an earlier restore has kept clients away.
+    pub(super) is_claimed: bool,
+    pub(super) has_keys: bool,
+}
+
+/// The mark of this restore.
+#[derive(Clone, Default)]
+pub(super) struct Mark {
+    pub(super) claim: Option<Claim>,
+    record: Option<Version>,
+}
+
+impl Found {
+    /// Fails if the target has keys, unless it has a record or the restore `resumes`.
+    pub(super) async fn read(target: &Client, resumes: bool) -> Result<Self, Error> {
+        let record = RestoreRecord::read(target).await?;
+        let has_keys = match first_key(target).await? {
+            Some(key) if record.is_none() && !resumes => {
+                return Err(RestoreError::NotEmpty(key).into());
+            }
+            key => key.is_some(),
+        };
+        let claims = claims_of(target).await?;
+        let is_ours = |it: &&Claim| it.purpose == ClaimPurpose::Restore && it.prefix.is_empty();
+        let earlier = claims.iter().flatten().find(is_ours).cloned();
+        let new = |_| {
+            let id = target.new_id().0;
+            let id = u64::try_from((id ^ (id >> 64)) & u128::from(u64::MAX)).expect("64 bits");
+            Claim::new(id.into(), "", ClaimPurpose::Restore)
+        };
+        Ok(Self {
+            is_claimed: earlier.is_some() && record.is_some(),
+            claim: earlier.or_else(|| claims.map(new)),
+            record,
+            has_keys,
+        })
+    }
+
+    /// Takes the claim and writes `record`. The same transaction checks that an empty target is still empty.
+    pub(super) async fn mark(
+        &self,
+        target: &Client,
+        record: &RestoreRecord,
+    ) -> Result<Mark, Error> {
+        let version = self.record.as_ref().map(|(_, version)| *version);
+        let operations = TransactionOps {
+            checks: vec![check_record(version)],
+            writes: vec![record.to_write()],
+            ..TransactionOps::default()
+        };
+        for claim in self.claim.iter().map(Some).chain([None]) {
+            let mut predicates = Predicates::default();
+            if let Some(claim) = claim {
+                let only_the_record = RangeTest::CountAtMost(version.is_some().into());
+                let is_empty = RangeCheck::new(1, KeyRange::prefix(""), only_the_record);
+                predicates
+                    .range_checks
+                    .extend((!self.has_keys).then_some(is_empty));
+                predicates.set_claim(claim.clone(), ClaimAction::Take);
+            }
+            match commit(target, &operations, &predicates).await {
+                Ok(committed) => {
+                    let (claim, record) = (claim.cloned(), committed.version(&record::key()));
+                    return Ok(Mark { claim, record });
+                }
+                Err(error) if lacks_right(&error) => {}
+                Err(error @ Error::Restore(_)) if !self.has_keys => {
+                    let key = first_key(target).await?;
+                    return Err(key.map_or(error, |key| RestoreError::NotEmpty(key).into()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Mark::default())
+    }
+}
+
+impl Mark {
+    /// Commits `writes` under the mark.
+    pub(super) async fn write(&self, target: &Client, writes: Vec<Mutation>) -> Result<(), Error> {
+        self.commit(target, writes, ClaimAction::Use).await
+    }
+
+    /// Ends the claim. The same transaction deletes the record, unless it `keeps_record`.
+    pub(super) async fn end(&self, target: &Client, keeps_record: bool) -> Result<(), Error> {
+        let delete = self.record.filter(|_| !keeps_record);
+        let delete = delete.map(|_| Mutation::Delete { key: record::key() });
+        self.commit(target, delete.into_iter().collect(), ClaimAction::End)
+            .await
+    }
+
+    async fn commit(
+        &self,
+        target: &Client,
+        writes: Vec<Mutation>,
+        action: ClaimAction,
+    ) -> Result<(), Error> {
+        let mut predicates = Predicates::default();
+        if let Some(claim) = &self.claim {
+            predicates.set_claim(claim.clone(), action);
+        }
+        if writes.is_empty() && !predicates.changes_claim() {
+            return Ok(());
+        }
+        let check = self.record.map(|version| check_record(Some(version)));
+        let operations = TransactionOps {
+            checks: check.into_iter().collect(),
+            writes,
+            ..TransactionOps::default()
+        };
+        commit(target, &operations, &predicates).await.map(drop)
+    }
+}
+
+/// Lists the claims of `target`. Returns `None` if its release or protocol version has no claims.
+pub async fn claims_of(target: &Client) -> Result<Option<Vec<Claim>>, Error> {
+    match patiently(|| target.list_claims()).await {
+        Err(Error::Database(error))
+            if error.reason() == Some(Reason::ProtocolTooOld)
+                || matches!(error.code(), Some("route_not_found" | "forbidden")) =>
+        {
+            Ok(None)
+        }
+        claims => claims.map(Some),
+    }
+}
+
+/// Whether the token lacks a right. The refusals of claims have the same code, but also a reason.
+pub(super) fn lacks_right(error: &Error) -> bool {
+    matches!(error, Error::Database(error) if error.code() == Some("forbidden") && error.reason().is_none())
+}
+
+/// The first key of `target` that is not the record.
+async fn first_key(target: &Client) -> Result<Option<Key>, Error> {
+    let page = patiently(|| target.list("").limit(2)).await?;
+    let mut keys = page.keys.into_iter().map(|listed| listed.key);
+    Ok(keys.find(|key| key.as_str() != RESTORE_KEY))
+}
+
+fn check_record(version: Option<Version>) -> Check {
+    let key = record::key();
+    Check { key, version }
+}
+
+async fn commit(
+    target: &Client,
+    operations: &TransactionOps,
+    predicates: &Predicates,
+) -> Result<Committed, Error> {
+    match patiently(|| target.commit_under_new_id(operations, predicates)).await {
+        Err(Error::Database(error))
+            if error.is_conflict() || error.reason() == Some(Reason::ClaimEnded) =>
+        {
+            Err(RestoreError::Overtaken.into())
+        }
+        result => result,
+    }
+}
