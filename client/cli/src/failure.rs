@@ -127,8 +127,14 @@ impl Refusal {
     }
 
     fn of(error: &trandb_archive::Error) -> Option<Self> {
-        use trandb_archive::Error;
+        use trandb_archive::{Error, MirrorError};
         Some(match error {
+            Error::Mirror(MirrorError::Unconfirmed { .. } | MirrorError::SourceLostData(_)) => {
+                Self::LastCopy
+            }
+            Error::Mirror(MirrorError::SameDatabase | MirrorError::OtherPrefix(_)) => {
+                Self::WrongFlag
+            }
             Error::Ambiguous { .. } => Self::ChoiceNeeded,
             Error::Empty(_) | Error::NotCovered { .. } => Self::NoBackup,
             Error::Invalid { .. } | Error::Missing(_) | Error::Cut(_) => Self::InvalidBackup,
