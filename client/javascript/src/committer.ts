@@ -160,7 +160,9 @@ export class Committer {
       result = { ...second, isOpen: result.isOpen || second.isOpen, wasSlow: result.wasSlow || second.wasSlow };
     }
     const status = result.failure?.details.problem?.status ?? 0;
-    const isFinal = !result.failure || FINAL_STATUSES.includes(status);
+    // A 403 is an outcome only if a claim has caused it.
+    const isClaimed = result.failure?.details.problem?.reason === "claimed";
+    const isFinal = !result.failure || isClaimed || FINAL_STATUSES.includes(status);
     if (!isFinal) this.#acknowledgements.restore(batch);
     // An unanswered copy or a proxy's may still arrive, and the caller may repeat its own id. All need the outcome.
     if ((isFinal || status === 413) && !result.isOpen && !result.wasSlow && ownId === undefined) {
