@@ -646,7 +646,7 @@ fn reason_hint(reason: Reason) -> Option<&'static str> {
         Reason::SessionRequired => "name the session too: `trandb session list` shows the sessions",
         Reason::TooStale => "raise --max-age, or name more nodes in --endpoint",
         Reason::NoReplica => "name more nodes in --endpoint: another node may have a replica",
-        Reason::Claimed => "no token may write claimed keys: `trandb claim list` shows the claims",
+        Reason::Claimed => "another token does not help: `trandb claim list` shows the claims",
         Reason::ClaimEnded => {
             "a promotion, `trandb claim end` or a loss of data ends a claim: check the keys before you start again"
         }

@@ -88,8 +88,9 @@ async fn end(context: &Context, claim: &Claim, is_confirmed: bool) -> Result<(),
 /// Describes the state of the keys after an operator has ended their claim.
 fn consequence(purpose: ClaimPurpose) -> String {
     match purpose {
-        ClaimPurpose::Mirror => "the mirror stops, and its keys with a time to live never expire. \
-                                 `trandb mirror promote` ends a mirror, and lets its keys expire"
+        ClaimPurpose::Mirror => "the mirror stops, and its keys with a time to live never expire \
+                                 unless it is promoted. `trandb mirror promote` ends the claim by itself, \
+                                 and needs --yes once the claim is gone"
             .to_owned(),
         _ => format!(
             "the restore stops, and the database may lack keys. If the restore has left the key {RESTORE_KEY}, that \
