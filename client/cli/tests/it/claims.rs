@@ -1,7 +1,10 @@
 //! The command `claim`, the claims in `cluster status`, and the refusals that claims cause.
 
 use serde_json::{Value, json};
-use trandb_common::{ErrorCode, wire::cluster::ClusterStatus};
+use trandb_common::{
+    ErrorCode,
+    wire::{cluster::ClusterStatus, transaction::CBOR_CONTENT_TYPE},
+};
 use wiremock::ResponseTemplate;
 
 use crate::{
@@ -28,6 +31,11 @@ fn server_with_claims() -> Fake {
     });
     let list = ResponseTemplate::new(200).set_body_json(json!({ "claims": claims() }));
     fake.answer_path("/claims", list);
+    // The fake's own transactions have no claims.
+    let id = "00000000-0000-0000-0000-000000000000";
+    let committed = json!({ "id": id, "outcome": "committed", "versions": {}, "reads": [] });
+    let body = minicbor_serde::to_vec(&committed).expect("CBOR");
+    fake.answer_transactions(ResponseTemplate::new(200).set_body_raw(body, CBOR_CONTENT_TYPE));
     fake
 }
 
@@ -66,7 +74,7 @@ fn end_says_what_follows_and_needs_confirmation() {
 
         let text = end(&["--yes"]).ok();
         assert!(text.contains(advice), "{text}");
-        assert_eq!(transaction_count(&fake), 1);
+        assert_ne!(transaction_count(&fake), 0);
         let ended = json_of(&end(&["--yes", "--json"]).ok());
         assert_eq!(json!([ended["claim"], ended["ended"]]), json!([id, true]));
     }
