@@ -1,6 +1,6 @@
 //! Compares the engine with the reference model, which carries out each transaction at its commit point.
 
-use std::{collections::BTreeSet, num::NonZeroU16, time::Duration};
+use std::{borrow::Cow, collections::BTreeSet, num::NonZeroU16, time::Duration};
 
 use trandb_common::{
     Key, KeyRange, RangeVersion, SessionId, Version,
@@ -12,7 +12,7 @@ use trandb_engine::{
 };
 use trandb_model::{
     api::{self, Range},
-    spec::{CLAIM_ENDED, CLAIMED, Effect, Now, Store, TtlShown, View},
+    spec::{CLAIM_ENDED, CLAIMED, Claims, Effect, Now, Store, TtlShown, View},
 };
 
 use super::translation::{self, KeyVersions, predicates};
@@ -96,11 +96,16 @@ impl Contents {
 
     /// What a transaction does. It must be able to commit in this state.
     fn effect_of(&self, body: &ValidTransaction, seen: &SeenPages, now: Now) -> Effect {
+        let mut store = Cow::Borrowed(&self.store);
         let transaction = match predicates(body).only_keys_of() {
-            Some(session) => self.deletion_of(session),
+            Some(session) => {
+                // The end of a session passes all claims.
+                store.to_mut().claims = Claims::default();
+                self.deletion_of(session)
+            }
             None => translation::transaction(body, |check| seen.content_of(check)),
         };
-        self.store
+        store
             .execute(&transaction, now)
             .unwrap_or_else(|refusal| panic!("committed despite {refusal:?}: {transaction:?}"))
     }
