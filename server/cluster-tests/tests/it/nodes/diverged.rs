@@ -87,7 +87,11 @@ async fn dead_nodes_begin_no_recovery_of_their_own() {
     cluster.network.block_calls_from(SECOND);
     cluster.start(SECOND);
     sleep(Duration::from_secs(8)).await;
+
+    // A leader that is so far away could not keep a majority.
+    cluster.crash(&[SECOND]);
+    cluster.network.move_back();
     cluster.network.heal();
-    sleep(Duration::from_secs(8)).await;
+    let cluster = cluster.run().await;
     assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
 }

@@ -133,6 +133,11 @@ impl Switch {
         self.state().far = Some(machine);
     }
 
+    /// Ends the distance for later connections.
+    pub(super) fn move_back(&self) {
+        self.state().far = None;
+    }
+
     /// Makes the requests of version 13 undecodable for the later connections to `machine`, as for an earlier release.
     pub(super) fn set_earlier_release(&self, machine: Option<usize>) {
         self.state().earlier_release = machine;
