@@ -1,4 +1,6 @@
 //! The single server of a scenario: its processes, with faults at their shards, and its disk if it restarts.
+//!
+//! Its tasks and requests have seeds, because it may run on the thread of a simulated cluster, as the target of a copy.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -14,6 +16,7 @@ use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_database::{
     Database,
     shards::{BoxedShards, outcome_bytes},
+    task::with_seed,
     transactions::TransactionContext,
 };
 use trandb_engine::Layout;
@@ -155,7 +158,8 @@ impl<'a> SingleServer<'a> {
     pub(super) fn start_maintenance(&mut self) {
         let database = self.database(Duration::ZERO);
         let maintain = async move { database.run_maintenance().await };
-        self.process.maintenance.spawn(maintain);
+        let seed = self.machine.scenario.seed.nth(self.machine.services);
+        self.process.maintenance.spawn(with_seed(seed.0, maintain));
     }
 
     pub(super) fn stop_maintenance(&mut self) {
@@ -279,7 +283,7 @@ impl Machine<'_> {
         let journal = Arc::clone(opened.log().journal());
         tasks.spawn(write_journal(journal, self.scenario.seed.rng("syncs")));
         let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(memory));
-        tasks.spawn(snapshots.run());
+        tasks.spawn(with_seed(epoch, snapshots.run()));
         shards
     }
 }
@@ -350,10 +354,11 @@ impl Backend for Port {
         upload: Upload,
     ) -> Result<Response<Bytes>, TransportError> {
         let (process, broken) = self.connect(&request)?;
+        let seed = *self.requests.borrow();
         tokio::select! {
             biased;
             error = broken => Err(error),
-            response = process.deliver(endpoint, request, upload) => response,
+            response = with_seed(seed, process.deliver(endpoint, request, upload)) => response,
         }
     }
 
