@@ -46,6 +46,7 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
     (
         "faults",
         &[
+            "error not_ready",
             "error request_timeout",
             "error host_not_allowed",
             "error unsupported_transfer_coding",
