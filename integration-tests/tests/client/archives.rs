@@ -589,7 +589,12 @@ async fn mirror_keeps_its_moment_after_a_gap_until_it_starts_over() {
     );
     assert_eq!(keys_of(&target).await, old);
 
-    Background::mirror_with(&source, &target, Some(StartOver::default()))
+    let refusal = Background::mirror_with(&source, &target, Some(StartOver::default()))
+        .failure()
+        .await;
+    let (_, code) = refusal.split_once("--confirm ").expect(&refusal);
+    let confirmation = Some(code.to_owned());
+    Background::mirror_with(&source, &target, Some(StartOver { confirmation }))
         .catch_up()
         .await;
     assert_eq!(keys_of(&target).await, keys_of(&source).await);

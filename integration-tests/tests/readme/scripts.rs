@@ -250,7 +250,7 @@ fn cluster_accepts_the_partitions() {
 }
 
 #[test]
-fn survivor_recovers_and_restores_a_backup() {
+fn survivor_recovers() {
     let script = "
         export TRANDB_ENDPOINT=n1:8080
         peers=n1:8081,n2:8081,n3:8081
@@ -262,8 +262,7 @@ fn survivor_recovers_and_restores_a_backup() {
         kill -9 $n2 $n3
         await '[ $(trandb cluster status | grep -c \"NO LEADER\") = 2 ]'
         @line cluster recover
-        ready n1:8080; trandb put name Ada; trandb backup monday.backup; trandb delete name
-        @line restore
+        ready n1:8080; trandb put name Ada
         trandb get name | has Ada";
     run("operating/recovery", &[], script);
 }

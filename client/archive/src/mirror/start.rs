@@ -19,6 +19,7 @@
 //! | the target has no keys | no |
 //! | the mirror's claim has not covered the keys ever since they were copied | yes |
 //! | the source may have lost data since then, is being restored, or is empty | yes |
+//! | `--start-over` would delete a key: a cluster that was started from older copies of its disks shows no loss | yes |
 //! | any other | no |
 //!
 //! The confirmation is a code for the reason and for the [fingerprint](Survey::fingerprint) of the data.
@@ -144,6 +145,9 @@ fn risk(facts: &Facts, survey: &Survey) -> Option<&'static str> {
         _ if facts.source_fate != Fate::Kept => loss(facts.source_fate),
         _ if survey.is_source_being_restored => Some("the source is being restored"),
         _ if survey.added + survey.overwritten == 0 => Some("the source is empty"),
+        _ if facts.start_over.is_some() && survey.deleted > 0 => {
+            Some("the source lacks some of its keys")
+        }
         Standing::Mirror { .. } => None,
     }
 }
@@ -228,7 +232,8 @@ mod tests {
             let source_has_it_all = matches!(facts.standing, OWN | OWN_WITHIN_A_COPY)
                 && facts.source_fate == Fate::Kept
                 && !survey.is_source_being_restored
-                && survey.added + survey.overwritten > 0;
+                && survey.added + survey.overwritten > 0
+                && (survey.deleted == 0 || facts.start_over.is_none());
             let may_be_last_copy = survey.overwritten + survey.deleted > 0 && !source_has_it_all;
             assert_ne!(decide(&facts, None), Ok(Start::Copy));
             match decide(&facts, Some(&survey)) {
@@ -251,6 +256,6 @@ mod tests {
             }
         }
         let codes: BTreeSet<_> = reasons.iter().map(|(code, _)| code).collect();
-        assert_eq!([reasons.len(), codes.len()], [10; 2], "{reasons:?}");
+        assert_eq!([reasons.len(), codes.len()], [11; 2], "{reasons:?}");
     }
 }

@@ -59,9 +59,13 @@ async fn lag_fails_only_the_promotion_and_a_difference_also_the_status() {
         "mirror --json --to {} --prefix p/ --dry-run",
         target.0.address()
     );
-    let expected = json!({ "added": 0, "overwritten": 2, "deleted": 1 });
-    assert_eq!(json(&source.ok(&dry_run)), expected);
-    let printed = mirror(&source, &target, "--prefix p/ --start-over", 143).await;
+    let survey = json(&source.ok(&dry_run));
+    let counts = ["added", "overwritten", "deleted"].map(|name| &survey[name]);
+    assert_eq!(counts, [0, 2, 1]);
+    let refusal = mirror(&source, &target, "--prefix p/ --start-over", 4).await;
+    let (_, code) = refusal.split_once("--confirm ").expect(&refusal);
+    let confirmed = format!("--prefix p/ --start-over --confirm {}", &code[..8]);
+    let printed = mirror(&source, &target, &confirmed, 143).await;
     let counts = "overwrites 2 keys, and deletes 1 key ";
     assert!(printed.contains(counts), "{printed}");
     target.ok(&compared("promote"));

@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use trandb_archive::{Mirror, StartOver, compare, promote, restore};
+use trandb_archive::{Error, Mirror, MirrorError, StartOver, compare, promote, restore};
 use trandb_client::Client;
 
 use super::{
@@ -64,7 +64,16 @@ async fn every_tool_reaches_the_last_page() {
             fill(client, &keys, clock.now()).await;
         })
         .await;
-    mirror(Some(StartOver::default())).await;
+    let unconfirmed = Some(StartOver::default());
+    let unconfirmed = Mirror::new(source.client(), to.clone(), String::new(), unconfirmed);
+    let ended = unconfirmed
+        .run(&|_| {}, sleep(Duration::from_secs(3)))
+        .await;
+    let Err(Error::Mirror(MirrorError::Unconfirmed { code, .. })) = ended else {
+        panic!("the deletion needs a confirmation: {ended:?}");
+    };
+    let confirmation = Some(code);
+    mirror(Some(StartOver { confirmation })).await;
     assert_has(&to, &keys).await;
 
     promote(&to, false).await.expect("promoted");

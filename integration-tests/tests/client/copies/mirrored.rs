@@ -113,7 +113,19 @@ impl Mirrored {
 
     /// Checks that the target has caught up, or that it has kept its keys for a good reason.
     pub(super) async fn check(&mut self, source: &Source) {
-        let refusal = self.settle(&source.site).await;
+        let mut refusal = self.settle(&source.site).await;
+        // The operator knows that the source has deleted the keys that it lacks.
+        if let (
+            None,
+            Some(flags),
+            Some(MirrorError::Unconfirmed {
+                code, deleted: 1.., ..
+            }),
+        ) = (&self.last_copy, &mut self.start_over, &refusal)
+        {
+            flags.confirmation = Some(code.clone());
+            refusal = self.settle(&source.site).await;
+        }
         self.check_moment(source).await;
         match (&self.last_copy, refusal) {
             (Some(kept), refusal) => {
