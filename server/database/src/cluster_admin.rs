@@ -197,6 +197,12 @@ pub enum AdminError {
         "this node has missed that {0} has joined, and {0} may hold newer data: send the command to {0}"
     )]
     MissedMember(String),
+    /// This member answers, and does not speak the version of the protocol that a recovery needs.
+    #[error(
+        "the member {0} runs an earlier release: restart it with this release, or stop it and declare it dead. \
+         If it has no data directory and you need its data, send the command to {0}"
+    )]
+    EarlierRelease(String),
 }
 
 fn listed(shards: &[impl ToString]) -> String {

@@ -560,7 +560,7 @@ fn child_has_the_claims_of_the_moment_of_its_split() {
     for shard in &mut pair.0 {
         assert_eq!(
             restored(shard).query(&Query::Claims),
-            QueryReply::Claims(vec![claim(2)])
+            QueryReply::Claims(Some(vec![claim(2)]))
         );
     }
     let holder = &mut pair.0[usize::from(layouts()[1].route(&key(0)).0)];

@@ -324,6 +324,7 @@ impl From<AdminError> for Rejection {
             | AdminError::WouldStartEmpty(_)
             | AdminError::SurvivorRemoved(_)
             | AdminError::MissedMember(_)
+            | AdminError::EarlierRelease(_)
             | AdminError::NeedsUpgrade(_)
             | AdminError::UnreachableShardCount(_)
             | AdminError::LacksMemory { .. }

@@ -78,7 +78,7 @@ impl Mirror {
         let keys = base.snapshot().list("");
         let mut survey = self.survey(&keys, source, target).await?;
         decide(&facts, Some(&survey))?;
-        let is_claimed = matches!(facts.standing, Standing::Mirror { .. }) && target.has_claim();
+        let has_claim = target.has_claim();
         let mut state = MirrorState {
             prefix: self.prefix.clone(),
             claim: Some(target.choose_claim(&self.prefix)),
@@ -89,10 +89,14 @@ impl Mirror {
             writer: self.writer(target),
             ..MirrorState::default()
         };
-        if !is_claimed {
-            self.memory().has_tentative_claim = true;
-            state.replaced = Some(target.first_value.clone());
-            target.take_claim(state.clone()).await?;
+        if !(has_claim && matches!(facts.standing, Standing::Mirror { .. })) {
+            if has_claim {
+                target.renew_claim().await?;
+            } else {
+                self.memory().has_tentative_claim = true;
+                state.replaced = Some(target.first_value.clone());
+                target.take_claim(state.clone()).await?;
+            }
             survey = self.survey(&keys, source, target).await?;
             decide(&facts, Some(&survey))?;
         }

@@ -210,6 +210,10 @@ impl Mirror {
 
     /// Mirrors until a failure, or until one of the databases has changed and must be inspected again.
     async fn attempt(&self, target: &mut Target<'_>, report: Report<'_>) -> Result<(), Error> {
+        // A promotion ends the mirror even while the source is lost.
+        if self.is_seen_promoted(target) && self.memory().start_over.is_none() {
+            return Err(MirrorError::Promoted.into());
+        }
         let source = Database::of(&self.source).await?;
         let facts = self.gather_facts(&source, target).await?;
         let start = decide(&facts, None)?;
@@ -231,6 +235,17 @@ impl Mirror {
         }
     }
 
+    /// Whether a promotion is under way, or has removed the state that this process has seen.
+    fn is_seen_promoted(&self, target: &Target<'_>) -> bool {
+        let seen = self.memory().target.clone();
+        let fate = seen.map(|seen| target.database.fate_since(&seen));
+        match target.standing() {
+            // Only a promotion or a loss of data removes a state.
+            Standing::NoMirror => matches!(fate, Some(Fate::Kept | Fate::Crashed)),
+            standing => standing == Standing::Promoted,
+        }
+    }
+
     async fn gather_facts(&self, source: &Database, target: &Target<'_>) -> Result<Facts, Error> {
         let listed = async {
             check_may_read(&self.target, &self.prefix).await?;
@@ -242,14 +257,8 @@ impl Mirror {
             Err(error) if error.code() == Some("forbidden") => None,
             entry => entry?.and_then(|entry| MirrorState::parse(&entry.value)),
         };
-        let memory = self.memory();
-        // Only a promotion or a loss of data removes a state.
-        let fate = memory
-            .target
-            .as_ref()
-            .map(|seen| target.database.fate_since(seen));
-        let was_promoted = matches!(fate, Some(Fate::Kept | Fate::Crashed))
-            || target.was_promoted(&self.prefix, source);
+        let was_promoted =
+            self.is_seen_promoted(target) || target.was_promoted(&self.prefix, source);
         Ok(Facts {
             can_claim: target.can_claim,
             is_same_database: source.id == target.database.id,
@@ -265,7 +274,7 @@ impl Mirror {
             },
             first_key: first.map(|listed| listed.key),
             source_fate: target.fate_of_source(source),
-            start_over: memory.start_over.clone(),
+            start_over: self.memory().start_over.clone(),
         })
     }
 

@@ -83,13 +83,15 @@ pub async fn release_keys(client: &Client) -> Result<u64, Error> {
         if target.database.can_hold {
             doubtful = count_long_ttls(client).await?;
         }
-        target.take_claim(first_state(&target)).await?;
+        let state = first_state(&mut target);
+        target.take_claim(state).await?;
     }
     promote(client, false).await.map(|_| doubtful)
 }
 
-/// The state with which a promotion begins.
-fn first_state(target: &Target<'_>) -> MirrorState {
+/// The state with which a promotion begins. It names a new claim if the mirror has none, because the promotion would
+/// give a time to live to a value that a client writes meanwhile.
+fn first_state(target: &mut Target<'_>) -> MirrorState {
     let mut state = target.state.clone().unwrap_or_else(|| MirrorState {
         prefix: target.prefix().unwrap_or_default().to_owned(),
         // No read tells a postponed time to live from a true one. But every mirror has postponed them in a database
@@ -99,6 +101,9 @@ fn first_state(target: &Target<'_>) -> MirrorState {
     });
     state.promoted_through.get_or_insert_default();
     state.replaced = None;
+    if target.can_claim {
+        state.claim = Some(target.choose_claim(&state.prefix));
+    }
     state
 }
 

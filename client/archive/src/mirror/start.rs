@@ -22,7 +22,8 @@
 //! | `--start-over` would delete a key: a cluster that was started from older copies of its disks shows no loss | yes |
 //! | any other | no |
 //!
-//! The confirmation is a code for the reason and for the [fingerprint](Survey::fingerprint) of the data.
+//! The confirmation is a code for the reason, for the [fingerprint](Survey::fingerprint) of the data, and for whether the
+//! source is empty or being restored.
 
 use trandb_client::Key;
 
@@ -78,6 +79,12 @@ pub struct Survey {
     pub(super) fingerprint: u64,
 }
 
+impl Survey {
+    fn is_source_empty(&self) -> bool {
+        self.added + self.overwritten == 0
+    }
+}
+
 /// The next step of a mirror.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
@@ -114,7 +121,8 @@ pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, Mi
     let Some(why) = risk(facts, survey) else {
         return Ok(Start::Copy);
     };
-    let covered = format!("{why} {}", survey.fingerprint);
+    let source = (survey.is_source_empty(), survey.is_source_being_restored);
+    let covered = format!("{why} {} {source:?}", survey.fingerprint);
     let code = format!("{:08x}", hash(&state_key(), covered.as_bytes()) >> 32);
     let start_over = facts.start_over.as_ref();
     let given = start_over.and_then(|flags| flags.confirmation.as_ref());
@@ -144,7 +152,7 @@ fn risk(facts: &Facts, survey: &Survey) -> Option<&'static str> {
         _ if facts.source_fate == Fate::Unknown => Some("the source is too old to have an id"),
         _ if facts.source_fate != Fate::Kept => loss(facts.source_fate),
         _ if survey.is_source_being_restored => Some("the source is being restored"),
-        _ if survey.added + survey.overwritten == 0 => Some("the source is empty"),
+        _ if survey.is_source_empty() => Some("the source is empty"),
         _ if facts.start_over.is_some() && survey.deleted > 0 => {
             Some("the source lacks some of its keys")
         }
@@ -228,7 +236,7 @@ mod tests {
     #[test]
     fn last_copy_is_replaced_only_with_the_code_for_its_data() {
         let mut reasons = BTreeSet::new();
-        for (mut facts, mut survey) in all_inputs() {
+        for (mut facts, survey) in all_inputs() {
             let source_has_it_all = matches!(facts.standing, OWN | OWN_WITHIN_A_COPY)
                 && facts.source_fate == Fate::Kept
                 && !survey.is_source_being_restored
@@ -245,17 +253,22 @@ mod tests {
                 ),
                 Err(MirrorError::Unconfirmed { why, code, .. }) => {
                     assert!(may_be_last_copy || facts.standing == Standing::Promoted);
-                    reasons.insert((code.clone(), why));
+                    reasons.insert(why);
                     let confirmation = Some(code);
                     facts.start_over = Some(StartOver { confirmation });
                     assert_eq!(decide(&facts, Some(&survey)), Ok(Start::Copy));
-                    survey.fingerprint += 1;
-                    decide(&facts, Some(&survey)).expect_err("a code for other data");
+                    let mut others = [survey; 3];
+                    others[0].fingerprint += 1;
+                    others[1].is_source_being_restored = true;
+                    (others[2].added, others[2].overwritten) = (0, 0);
+                    others[2].deleted += survey.overwritten;
+                    for other in others.iter().filter(|other| **other != survey) {
+                        decide(&facts, Some(other)).expect_err("a code for other data");
+                    }
                 }
                 Err(_) => {}
             }
         }
-        let codes: BTreeSet<_> = reasons.iter().map(|(code, _)| code).collect();
-        assert_eq!([reasons.len(), codes.len()], [11; 2], "{reasons:?}");
+        assert_eq!(reasons.len(), 11, "{reasons:?}");
     }
 }

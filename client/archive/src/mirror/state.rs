@@ -22,8 +22,8 @@ pub fn is_bookkeeping(key: &Key) -> bool {
     reason = "they are fields of a stored format"
 )]
 pub struct MirrorState {
-    /// An earlier release knows only the aliases. So it refuses this state, whose claim it could not use or end.
-    #[serde(rename = "mirrored_prefix", alias = "key_prefix", alias = "prefix")]
+    /// A release that cannot promote held keys knows only the alias, and so refuses this state.
+    #[serde(rename = "key_prefix", alias = "prefix")]
     pub(super) prefix: String,
     /// The claim of the prefix; `None` in the state of an earlier release.
     pub(super) claim: Option<ClaimId>,

@@ -183,6 +183,12 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
+    /// Gives an existing claim to the shards that have lost it in a recovery. The state stays as it was read.
+    pub(super) async fn renew_claim(&mut self) -> Result<(), Error> {
+        let value = self.first_value.clone();
+        self.send(Vec::new(), &value, ClaimAction::Take).await
+    }
+
     /// Ends the claim if it is tentative, and brings back the value that its state has replaced.
     pub(super) async fn withdraw(&mut self) -> Result<(), Error> {
         if let Some(replaced) = self.state.as_ref().and_then(|state| state.replaced.clone()) {

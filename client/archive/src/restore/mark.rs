@@ -22,8 +22,9 @@ use crate::error::{Error, RestoreError};
 /// The state of a target before a restore writes to it.
 pub(super) struct Found {
     pub(super) record: Option<(RestoreRecord, Version)>,
-    /// The claim of an earlier restore, or else a new one. `None` if the target has no claims.
+    /// The claim of an earlier restore.
     claim: Option<Claim>,
+    can_claim: bool,
     /// Whether an earlier restore has kept clients away.
     pub(super) is_claimed: bool,
     pub(super) has_keys: bool,
@@ -37,29 +38,35 @@ pub(super) struct Mark {
 }
 
 impl Found {
-    /// Fails if the target has keys, unless it has a record or the restore `resumes`.
+    /// Fails if the target has keys, unless the restore `resumes` or finds an earlier mark. A record whose claim has
+    /// ended is no such mark.
     pub(super) async fn read(target: &Client, resumes: bool) -> Result<Self, Error> {
         let record = RestoreRecord::read(target).await?;
-        let has_keys = match first_key(target).await? {
-            Some(key) if record.is_none() && !resumes => {
-                return Err(RestoreError::NotEmpty(key).into());
-            }
-            key => key.is_some(),
-        };
+        let first_key = first_key(target).await?;
         let claims = claims_of(target).await?;
         let is_ours = |it: &&Claim| it.purpose == ClaimPurpose::Restore && it.prefix.is_empty();
-        let earlier = claims.iter().flatten().find(is_ours).cloned();
-        let new = |_| {
-            let id = target.new_id().0;
-            let id = u64::try_from((id ^ (id >> 64)) & u128::from(u64::MAX)).expect("64 bits");
-            Claim::new(id.into(), "", ClaimPurpose::Restore)
-        };
-        Ok(Self {
-            is_claimed: earlier.is_some() && record.is_some(),
-            claim: earlier.or_else(|| claims.map(new)),
-            record,
-            has_keys,
-        })
+        let claim = claims.iter().flatten().find(is_ours).cloned();
+        let is_marked = record
+            .as_ref()
+            .is_some_and(|(record, _)| claim.is_some() || !record.has_claim);
+        match first_key {
+            Some(key) if !(is_marked || resumes) => Err(RestoreError::NotEmpty(key).into()),
+            key => Ok(Self {
+                is_claimed: claim.is_some() && record.is_some(),
+                can_claim: claims.is_some(),
+                has_keys: key.is_some(),
+                claim,
+                record,
+            }),
+        }
+    }
+
+    /// The parts of a mark that the target has already.
+    pub(super) fn earlier_mark(&self) -> Mark {
+        Mark {
+            claim: self.claim.clone(),
+            record: self.record.as_ref().map(|(_, version)| *version),
+        }
     }
 
     /// Takes the claim and writes `record`. The same transaction checks that an empty target is still empty.
@@ -68,13 +75,21 @@ impl Found {
         target: &Client,
         record: &RestoreRecord,
     ) -> Result<Mark, Error> {
-        let version = self.record.as_ref().map(|(_, version)| *version);
-        let operations = TransactionOps {
-            checks: vec![check_record(version)],
-            writes: vec![record.to_write()],
-            ..TransactionOps::default()
-        };
-        for claim in self.claim.iter().map(Some).chain([None]) {
+        let Mark {
+            claim,
+            record: version,
+        } = self.earlier_mark();
+        let claim = claim.or_else(|| self.can_claim.then(|| new_claim(target)));
+        for claim in claim.iter().map(Some).chain([None]) {
+            let record = RestoreRecord {
+                has_claim: claim.is_some(),
+                ..record.clone()
+            };
+            let operations = TransactionOps {
+                checks: vec![check_record(version)],
+                writes: vec![record.to_write()],
+                ..TransactionOps::default()
+            };
             let mut predicates = Predicates::default();
             if let Some(claim) = claim {
                 let only_the_record = RangeTest::CountAtMost(version.is_some().into());
@@ -136,6 +151,12 @@ impl Mark {
         };
         commit(target, &operations, &predicates).await.map(drop)
     }
+}
+
+fn new_claim(target: &Client) -> Claim {
+    let id = target.new_id().0;
+    let id = u64::try_from((id ^ (id >> 64)) & u128::from(u64::MAX)).expect("64 bits");
+    Claim::new(id.into(), "", ClaimPurpose::Restore)
 }
 
 /// Lists the claims of `target`. Returns `None` if its release or protocol version has no claims.

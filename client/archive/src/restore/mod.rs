@@ -106,7 +106,12 @@ pub async fn restore<O: Origin>(
     if is_narrow && let Some(block) = reader.peek().await? {
         read_block(target, block).await?;
     }
-    let mark = found.mark(target, &record).await?;
+    let mark = if may_be_in_use && !reader.origin.can_rewind() {
+        // A new mark would stop the writes and the backups of a database that may turn out to be another one.
+        found.earlier_mark()
+    } else {
+        found.mark(target, &record).await?
+    };
     let may_exist = found.has_keys || is_narrow;
     let verified = match write_blocks(target, &mark, reader, may_exist).await? {
         Ok(expected) => expected.verify(target).await,
@@ -116,7 +121,7 @@ pub async fn restore<O: Origin>(
         && let Err(Error::Restore(RestoreError::OtherData(_) | RestoreError::Differs { .. })) =
             verified
     {
-        mark.end(target, true).await?;
+        mark.end(target, found.record.is_some()).await?;
     }
     verified?;
     let is_whole = patiently(|| mirror::promote_copy(target, mark.claim.as_ref())).await?;
@@ -210,6 +215,7 @@ impl<'a, O: Origin> Reader<'a, O> {
             time: self.origin.time(),
             contents: None,
             moment: self.origin.place(),
+            has_claim: false,
         };
         if self.origin.can_rewind() {
             let digest = record.contents.insert(Digest::default());

@@ -21,6 +21,9 @@ pub struct RestoreRecord {
     pub(super) contents: Option<Digest>,
     /// The place of the moment in its archive; `None` for a single backup.
     pub moment: Option<MomentPlace>,
+    /// Whether the restore has taken a claim. If that claim is gone, clients may be using the database.
+    #[serde(default)]
+    pub(super) has_claim: bool,
 }
 
 impl RestoreRecord {

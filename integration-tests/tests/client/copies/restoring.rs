@@ -246,6 +246,42 @@ async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn database_in_use_gets_no_mark_and_no_unasked_key() {
+    let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
+    let (_, followed) = archived_source(clock, &mut rng).await;
+    let moment = || followed.archive().moment(None).expect("a moment");
+    let mut given_up = 0;
+    for dies_at in 1..40 {
+        let (in_use, partial) = (Site::start("in use", clock), Site::start("partial", clock));
+        let client = in_use.client();
+        client.put("live", "1").await.expect("written");
+        let ended = attempt(&in_use, moment(), true, dies_at, &mut rng).await;
+        assert!(!matches!(ended, Some(Ok(()))));
+        client.put("live", "2").await.expect("no claim");
+        assert!(!keys_of(&client, 0).await.contains_key(RESTORE_KEY));
+
+        let client = partial.client();
+        let _ = attempt(&partial, moment(), false, dies_at, &mut rng).await;
+        let claims = client.list_claims().await.expect("listed");
+        if let Some(claim) = claims.first()
+            && keys_of(&client, 0).await.len() > 1
+        {
+            client.end_claim(claim).await.expect("ended");
+            let refused = attempt(&partial, moment(), false, 0, &mut rng).await;
+            assert!(
+                matches!(
+                    refused,
+                    Some(Err(Error::Restore(RestoreError::NotEmpty(_))))
+                ),
+                "{refused:?}"
+            );
+            given_up += 1;
+        }
+    }
+    assert!(given_up > 0, "no restore was interrupted");
+}
+
+#[tokio::test(start_paused = true)]
 async fn key_that_comes_just_before_the_claim_leaves_the_target_alone() {
     let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
     let (_, followed) = archived_source(clock, &mut rng).await;

@@ -183,3 +183,47 @@ async fn target_without_claims_is_refused() {
     let refusal = run(&source, target.client(), None).await;
     assert_eq!(refusal, Some(MirrorError::TargetTooOld));
 }
+
+#[tokio::test(start_paused = true)]
+async fn promotion_without_a_claim_gives_no_written_value_an_expiry() {
+    for half_seconds in 0..6 {
+        let (source, target) = sites().await;
+        let (from, client) = (source.client(), target.client());
+        let put = from.put("k", "cart").ttl(Duration::from_hours(1));
+        put.await.expect("written");
+        assert_eq!(run(&source, target.client(), None).await, None);
+        let claims = client.list_claims().await.expect("a list");
+        client.end_claim(&claims[0]).await.expect("ended");
+
+        target.delay("/transactions", Duration::from_secs(1));
+        let (promoted, written) = tokio::join!(promote(&client, true), async {
+            sleep(Duration::from_millis(500 * half_seconds + 250)).await;
+            client.put("k", "order").await
+        });
+        promoted.expect("promoted");
+        let page = client.list("k").page().await.expect("a page");
+        assert_eq!(
+            page.keys[0].ttl.is_none(),
+            written.is_ok(),
+            "{half_seconds}"
+        );
+        assert!(!is_claimed(&target).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn promotion_ends_a_mirror_whose_source_is_lost() {
+    let (source, target) = sites().await;
+    let mirror = Mirror::new(source.client(), target.client(), String::new(), None);
+    let (ended, ()) = tokio::join!(mirror.run(&|_| {}, sleep(Duration::from_mins(2))), async {
+        sleep(Duration::from_secs(4)).await;
+        source.delay("/cluster", Duration::from_hours(1));
+    });
+    ended.expect_err("the source is lost");
+    promote(&target.client(), false).await.expect("promoted");
+    let ended = mirror.run(&|_| {}, sleep(Duration::from_mins(2))).await;
+    assert!(
+        matches!(ended, Err(Error::Mirror(MirrorError::Promoted))),
+        "{ended:?}"
+    );
+}

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use trandb_common::{claim::Claim, limits::LOCK_WAIT_MAX};
-use trandb_engine::{Query, QueryReply};
+use trandb_engine::{Query, QueryReply, ShardId};
 
 use super::Database;
 use crate::{
     error::Error,
     protocol,
     shards::{Shards, in_one_layout, speaks},
-    sync::Instant,
+    sync::{Instant, timeout_at},
 };
 
 impl<S: Shards> Database<S> {
@@ -23,18 +23,11 @@ impl<S: Shards> Database<S> {
             return Err(Error::NoClaims);
         }
         let deadline = Instant::now() + LOCK_WAIT_MAX;
-        let ask = |shard| self.shards.query(shard, &Query::Claims, deadline);
-        let replies = in_one_layout(self.shards(), |layout| {
+        let ask = |shard| self.claims_of(shard, deadline);
+        let of_shards = in_one_layout(self.shards(), |layout| {
             try_join_all(layout.shards().map(ask))
-        })
-        .await?;
-        let mut all = BTreeSet::new();
-        for reply in replies {
-            let QueryReply::Claims(claims) = reply else {
-                return Err(Error::ShardUnavailable);
-            };
-            all.extend(claims);
-        }
+        });
+        let all: BTreeSet<_> = of_shards.await?.into_iter().flatten().collect();
         // A crash must not undo what the list shows.
         self.shards
             .wait_durable()
@@ -43,5 +36,20 @@ impl<S: Shards> Database<S> {
         let mut all = Vec::from_iter(all);
         all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         Ok(all)
+    }
+
+    /// Reads the claims of one shard, as soon as no change is pending there.
+    async fn claims_of(&self, shard: ShardId, deadline: Instant) -> Result<Vec<Claim>, Error> {
+        loop {
+            // Subscribed before the query, so that no release is missed.
+            let released = self.shards.lock_released(shard);
+            match self.shards.query(shard, &Query::Claims, deadline).await? {
+                QueryReply::Claims(Some(claims)) => return Ok(claims),
+                QueryReply::Claims(None) => timeout_at(deadline, released)
+                    .await
+                    .or(Err(Error::LockTimeout))?,
+                _ => return Err(Error::ShardUnavailable),
+            }
+        }
     }
 }

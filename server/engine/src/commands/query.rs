@@ -182,7 +182,7 @@ pub enum Query {
         /// The keys of interest; `None` for all.
         prefixes: Option<Prefixes>,
     },
-    /// Returns the claims that certainly exist. The claims of the database are those that any shard returns.
+    /// Returns the claims.
     Claims,
 }
 
@@ -270,8 +270,8 @@ pub enum QueryReply {
     Views(Vec<OpenView>),
     /// The size.
     Measure(PartSize),
-    /// The claims.
-    Claims(Vec<Claim>),
+    /// The claims, or `None` while a prepared attempt takes or ends one.
+    Claims(Option<Vec<Claim>>),
 }
 
 impl QueryReply {

@@ -31,14 +31,9 @@ impl Claims {
         }
     }
 
-    /// The claims that certainly exist. A claim whose end is pending is left to the transaction's home.
-    pub(super) fn settled(&self) -> Vec<Claim> {
-        let is_ending = |claim: &Claim| matches!(&self.pending, Some((_, ending, ClaimAction::End)) if ending == claim);
-        self.held
-            .iter()
-            .filter(|claim| !is_ending(claim))
-            .cloned()
-            .collect()
+    /// The claims, or `None` while a change is pending.
+    pub(super) fn settled(&self) -> Option<Vec<Claim>> {
+        self.pending.is_none().then(|| self.held.clone())
     }
 
     /// The refusal of a plain write of `key`.

@@ -159,7 +159,7 @@ impl Shard {
         if page.is_current && run.freeze.is_some_and(|freeze| freeze.is_granted) {
             page.handover = self.handover(&run);
             // The freeze has waited for all locks of ranges, so no change of a claim is pending.
-            page.claims = self.claims.settled();
+            page.claims = self.claims.settled().unwrap_or_default();
         }
         copy.pages += 1;
         self.copy = Some(copy);

@@ -161,8 +161,16 @@ impl<'a> Scope<'a> {
     /// A claim on the whole prefix is left to the server, which refuses the writes and names the way out.
     async fn of(client: &Client, prefix: &'a str) -> Result<Self, Failure> {
         let claims = claims_of(client).await?.into_iter().flatten();
-        let is_part = |claimed: &String| claimed != prefix && claimed.starts_with(prefix);
-        let mirrored = claims.map(|it| it.prefix).filter(is_part).collect();
+        let mut mirrored: Vec<_> = claims.map(|it| it.prefix).collect();
+        if let Some(unclaimed) = prefix_of_unclaimed_mirror(client).await? {
+            if prefix.starts_with(&unclaimed) {
+                let what = format!("the keys of {prefix:?} are a mirror of another database");
+                let hint = "repair that database, or switch over with `trandb mirror promote`";
+                return Err(Failure::refused(Refusal::WrongFlag, what).with_hint(hint));
+            }
+            mirrored.push(unclaimed);
+        }
+        mirrored.retain(|it| it != prefix && it.starts_with(prefix));
         Ok(Self { prefix, mirrored })
     }
 
@@ -174,6 +182,18 @@ impl<'a> Scope<'a> {
     fn contains(&self, key: &Key) -> bool {
         self.covers(key.as_str()) && !is_bookkeeping(key)
     }
+}
+
+/// The prefix of a mirror that an earlier release writes without a claim.
+async fn prefix_of_unclaimed_mirror(client: &Client) -> Result<Option<String>, Failure> {
+    let entry = match client.get(STATE_KEY).await {
+        Err(error) if error.code() == Some("forbidden") => None,
+        entry => entry?,
+    };
+    let state = entry.and_then(|entry| MirrorState::parse(&entry.value));
+    Ok(state
+        .filter(|it| it.claim().is_none())
+        .map(|it| it.prefix().to_owned()))
 }
 
 impl Differences {

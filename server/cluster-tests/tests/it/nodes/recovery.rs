@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
-use super::cluster::{Cluster, SHARD, put, throughout, value, within};
+use super::cluster::{Cluster, SHARD, name, put, throughout, value, within};
 use trandb_cluster::{
     ids::{Epoch, NodeId},
     node::{AdminError, ExitReason, RecoveryMode},
@@ -132,7 +132,7 @@ async fn node_of_an_earlier_release_must_be_upgraded_first() {
         cluster.crash(&[earlier]);
         cluster.join(earlier).await;
         sleep(Duration::from_secs(3)).await;
-        let refusal = AdminError::NeedsUpgrade(CLUSTER_EPOCHS);
+        let refusal = AdminError::EarlierRelease(name(earlier));
         assert_eq!(cluster.recover(asked, &dead).await, Err(refusal));
         let map = cluster.node(asked).map().expect("a member");
         assert_eq!(

@@ -342,12 +342,7 @@ impl ManualRecovery<'_> {
         let Some((node, _)) = summaries.iter().find(|(_, it)| it.is_of_earlier_release()) else {
             return Ok(());
         };
-        let member = self.member_name(*node);
-        tracing::warn!(
-            member,
-            "refused a recovery: this member runs an earlier release"
-        );
-        Err(AdminError::NeedsUpgrade(CLUSTER_EPOCHS))
+        Err(AdminError::EarlierRelease(self.member_name(*node)))
     }
 
     /// Whether `shard` is a child whose parent still has all its keys. That parent may have been recovered just now.
