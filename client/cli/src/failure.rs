@@ -480,7 +480,8 @@ fn restore_hint(error: &trandb_archive::RestoreError) -> &'static str {
     use trandb_archive::RestoreError;
     match error {
         RestoreError::NotEmpty(_) => {
-            "restore into an empty one, repair a part with --prefix, or add --resume if this is an interrupted restore"
+            "restore into an empty one, repair a part with --prefix, or add --resume if this is an interrupted restore \
+             that no client has used"
         }
         RestoreError::IncompleteMirror => {
             "a restore has written all that it has, and `trandb mirror promote --yes` accepts that"

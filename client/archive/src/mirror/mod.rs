@@ -257,8 +257,7 @@ impl Mirror {
             Err(error) if error.code() == Some("forbidden") => None,
             entry => entry?.and_then(|entry| MirrorState::parse(&entry.value)),
         };
-        let was_promoted =
-            self.is_seen_promoted(target) || target.was_promoted(&self.prefix, source);
+        let was_promoted = self.is_seen_promoted(target) || target.was_promoted(&self.prefix);
         Ok(Facts {
             can_claim: target.can_claim,
             is_same_database: source.id == target.database.id,

@@ -144,11 +144,10 @@ impl<'a> Target<'a> {
         state.map_or(Fate::Unknown, |state| source.fate_since_copy(&state.source))
     }
 
-    /// Whether this database was a mirror of `prefix` in `source`, and has been promoted.
-    pub(super) fn was_promoted(&self, prefix: &str, source: &Database) -> bool {
+    /// Whether this database was a mirror of `prefix`, and has been promoted.
+    pub(super) fn was_promoted(&self, prefix: &str) -> bool {
         self.promotion.as_ref().is_some_and(|promotion| {
             promotion.promoted_prefix == prefix
-                && source.fate_since(&promotion.source) != Fate::Replaced
                 && self.database.fate_since(&promotion.target) != Fate::Replaced
         })
     }

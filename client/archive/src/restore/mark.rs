@@ -17,15 +17,19 @@ use super::{
     patience::patiently,
     record::{self, RestoreRecord},
 };
-use crate::error::{Error, RestoreError};
+use crate::{
+    database::{Database, Fate},
+    error::{Error, RestoreError},
+};
 
 /// The state of a target before a restore writes to it.
 pub(super) struct Found {
     pub(super) record: Option<(RestoreRecord, Version)>,
     /// The claim of an earlier restore.
     claim: Option<Claim>,
-    can_claim: bool,
-    /// Whether an earlier restore has kept clients away.
+    /// The target, if it has claims.
+    claimable: Option<Database>,
+    /// Whether an earlier restore has kept clients away ever since it began.
     pub(super) is_claimed: bool,
     pub(super) has_keys: bool,
 }
@@ -38,25 +42,37 @@ pub(super) struct Mark {
 }
 
 impl Found {
-    /// Fails if the target has keys, unless the restore `resumes` or finds an earlier mark. A record whose claim has
-    /// ended is no such mark.
+    /// Fails if the target has keys, unless they are claimed or the restore `resumes`. Clients may have deleted keys from
+    /// any other target, and a restore would bring those back.
     pub(super) async fn read(target: &Client, resumes: bool) -> Result<Self, Error> {
         let record = RestoreRecord::read(target).await?;
         let first_key = first_key(target).await?;
         let claims = claims_of(target).await?;
         let is_ours = |it: &&Claim| it.purpose == ClaimPurpose::Restore && it.prefix.is_empty();
         let claim = claims.iter().flatten().find(is_ours).cloned();
-        let is_marked = record
+        let claimable = match claims {
+            Some(_) => Some(
+                patiently(|| Database::of(target))
+                    .await?
+                    .without_earlier_runs(),
+            ),
+            None => None,
+        };
+        // A recovery may bring back a claim that had ended.
+        let claimed = record.as_ref().and_then(|(it, _)| it.claimed.as_ref());
+        let fate = claimable
             .as_ref()
-            .is_some_and(|(record, _)| claim.is_some() || !record.has_claim);
+            .zip(claimed)
+            .map(|(now, then)| now.fate_since(then));
+        let is_claimed = claim.is_some() && matches!(fate, Some(Fate::Kept | Fate::Crashed));
         match first_key {
-            Some(key) if !(is_marked || resumes) => Err(RestoreError::NotEmpty(key).into()),
+            Some(key) if !(is_claimed || resumes) => Err(RestoreError::NotEmpty(key).into()),
             key => Ok(Self {
-                is_claimed: claim.is_some() && record.is_some(),
-                can_claim: claims.is_some(),
-                has_keys: key.is_some(),
-                claim,
                 record,
+                claim,
+                claimable,
+                is_claimed,
+                has_keys: key.is_some(),
             }),
         }
     }
@@ -79,10 +95,10 @@ impl Found {
             claim,
             record: version,
         } = self.earlier_mark();
-        let claim = claim.or_else(|| self.can_claim.then(|| new_claim(target)));
+        let claim = claim.or_else(|| self.claimable.as_ref().map(|_| new_claim(target)));
         for claim in claim.iter().map(Some).chain([None]) {
             let record = RestoreRecord {
-                has_claim: claim.is_some(),
+                claimed: claim.and(self.claimable.clone()),
                 ..record.clone()
             };
             let operations = TransactionOps {

@@ -81,8 +81,8 @@ impl Origin for Moment {
 }
 
 /// Writes the keys of `origin` into `target`, and verifies them. It continues an interrupted restore of the same
-/// origin. `resumes` also accepts a target that has a part of the keys, but no record. The future may be dropped at
-/// any time.
+/// origin whose claim has held ever since. `resumes` also accepts any other target that has a part of the keys. The
+/// future may be dropped at any time.
 ///
 /// If the origin is the copy of a mirror, the target becomes a database of its own.
 pub async fn restore<O: Origin>(
@@ -215,7 +215,7 @@ impl<'a, O: Origin> Reader<'a, O> {
             time: self.origin.time(),
             contents: None,
             moment: self.origin.place(),
-            has_claim: false,
+            claimed: None,
         };
         if self.origin.can_rewind() {
             let digest = record.contents.insert(Digest::default());

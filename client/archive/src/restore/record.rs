@@ -7,6 +7,7 @@ use trandb_client::{Client, Key, Mutation, Value, Version};
 use super::{mark::lacks_right, patience::patiently};
 use crate::{
     archive::MomentPlace,
+    database::Database,
     digest::Digest,
     error::{Error, RestoreError},
     time::Time,
@@ -21,9 +22,9 @@ pub struct RestoreRecord {
     pub(super) contents: Option<Digest>,
     /// The place of the moment in its archive; `None` for a single backup.
     pub moment: Option<MomentPlace>,
-    /// Whether the restore has taken a claim. If that claim is gone, clients may be using the database.
-    #[serde(default)]
-    pub(super) has_claim: bool,
+    /// The target when the restore took its claim; `None` without a claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) claimed: Option<Database>,
 }
 
 impl RestoreRecord {

@@ -244,7 +244,7 @@ fn directory_gives_its_newest_backup_unless_that_has_lost_most_keys() {
 }
 
 #[test]
-fn same_command_continues_with_the_backup_that_it_began() {
+fn resume_continues_with_the_backup_that_it_began() {
     let (folder, fake) = (tempfile::tempdir().expect("a folder"), Fake::start());
     let path = folder.path().to_str().expect("UTF-8");
     save(&folder, "first", 1, 9);
@@ -254,10 +254,12 @@ fn same_command_continues_with_the_backup_that_it_began() {
     save(&folder, "second", 2, 9);
 
     let before = fake.entries();
-    let dry = trandb_at(&fake.url(), &["restore", path, "--dry-run"]);
+    let dry = trandb_at(&fake.url(), &["restore", path, "--resume", "--dry-run"]);
     assert!(dry.stderr.contains("would add 1 key to"), "{dry:?}");
     assert_eq!(fake.entries(), before);
-    trandb_at(&fake.url(), &["restore", path]).ok();
+    // The fake has no claims, so clients may have deleted keys.
+    trandb_at(&fake.url(), &["restore", path]).fails_with(3);
+    trandb_at(&fake.url(), &["restore", path, "--resume"]).ok();
     assert_eq!(fake.entries(), entries(&[block(1, 9)]));
 }
 

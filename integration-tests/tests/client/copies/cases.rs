@@ -139,16 +139,18 @@ async fn promoted_prefix_stays_promoted_when_it_is_empty() {
     );
     promote(&target.client(), false).await.expect("promoted");
     target.client().delete("jobs/1").await.expect("deleted");
-    let refusal = run_for(&mirror_of_jobs(&source, &target), 2).await;
-    assert!(
-        matches!(refusal, Some(Error::Mirror(MirrorError::Promoted))),
-        "{refusal:?}"
-    );
+    // A lost source usually returns as another database.
+    for source in [&source, &other] {
+        let refusal = run_for(&mirror_of_jobs(source, &target), 2).await;
+        assert!(
+            matches!(refusal, Some(Error::Mirror(MirrorError::Promoted))),
+            "{refusal:?}"
+        );
+    }
     assert!(matches!(
         MirrorState::check(&target.client()).await,
         Err(Error::Mirror(MirrorError::NoMirror))
     ));
-    assert!(run_for(&mirror_of_jobs(&other, &target), 2).await.is_none());
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,7 +19,9 @@ use trandb_archive::{
 use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{
     Client, Endpoint, Key, Mutation, Problem, Reason, RetryPolicy, TowerTransport, TransactionOps,
-    Transport, TransportError, Value, claim::ClaimAction, predicate::Predicates,
+    Transport, TransportError, Value,
+    claim::{Claim, ClaimAction},
+    predicate::Predicates,
 };
 use trandb_common::{ErrorCode, PROBLEM_CONTENT_TYPE};
 use trandb_integration_tests::in_process::InProcessServer;
@@ -28,7 +30,7 @@ use super::{
     Seen, World,
     followed::{Followed, read},
     site::{Fuse, Loss, Site, TrueClock},
-    source::{Keys, Source, assert_same, keys_of, values},
+    source::{Keys, Source, assert_same, fill, keys_of, values},
 };
 
 /// A moment in small blocks, so that a restore has many steps.
@@ -245,6 +247,21 @@ async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
     assert!(failures > 0, "no loss has interrupted a restore");
 }
 
+/// Recovers a shard of `target`, which keeps all keys and the claim.
+async fn recover_with_its_claim(target: &Site, claim: &Claim) {
+    let keys = keys_of(&target.client(), 0).await;
+    let mut predicates = Predicates::default();
+    predicates.set_claim(claim.clone(), ClaimAction::Take);
+    let refill = async |client: &Client| {
+        fill(client, &keys, 0).await;
+        let taken = client
+            .commit_under_new_id(&TransactionOps::default(), &predicates)
+            .await;
+        taken.expect("claimed");
+    };
+    target.restart(Loss::Shard, refill).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn database_in_use_gets_no_mark_and_no_unasked_key() {
     let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
@@ -266,7 +283,11 @@ async fn database_in_use_gets_no_mark_and_no_unasked_key() {
         if let Some(claim) = claims.first()
             && keys_of(&client, 0).await.len() > 1
         {
-            client.end_claim(claim).await.expect("ended");
+            if dies_at % 2 == 0 {
+                client.end_claim(claim).await.expect("ended");
+            } else {
+                recover_with_its_claim(&partial, claim).await;
+            }
             let refused = attempt(&partial, moment(), false, 0, &mut rng).await;
             assert!(
                 matches!(

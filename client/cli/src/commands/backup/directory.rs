@@ -120,10 +120,12 @@ pub(super) fn single_backups(
         if bytes.is_none() || name.as_encoded_bytes().starts_with(b".") || Archive::is_base(&path) {
             continue;
         }
+        let has_other_name = path.extension().is_none_or(|it| it != "backup");
         match backup_time(&path) {
             Ok(time) => files.push(State { time, path, bytes }),
-            Err(_) if path.extension().is_none_or(|it| it != "backup") => {}
-            Err(error) if error.is_damage() => warnings.push(error.to_string()),
+            Err(error) if error.is_damage() && has_other_name => {}
+            // A file that cannot be read may be the newest backup.
+            Err(error) if error.is_damage() || has_other_name => warnings.push(error.to_string()),
             Err(error) => return Err(error.into()),
         }
     }
@@ -174,15 +176,12 @@ fn check_size(origin: &mut Origin, newest: &State, earlier: &[State]) -> Result<
             Some((state, _)) => failure.with_hint(format!("the next older state is `{state}`")),
             None => failure,
         })?;
-    // Of the single backups only the largest is read.
-    let (mut files, moments): (Vec<_>, _) = earlier.iter().partition(|it| it.bytes.is_some());
-    files.sort_by_key(|file| Reverse(file.bytes));
-    let of_file = files.into_iter().find_map(State::count_keys);
-    let of_moments = moments.into_iter().filter_map(State::count_keys);
-    let most = of_moments.chain(of_file).max().unwrap_or(0);
+    // The size of a file does not tell its number of keys.
+    let counted: Vec<_> = counted().collect();
+    let most = counted.iter().map(|(_, keys)| *keys).max().unwrap_or(0);
     let is_small = |keys: u64| keys * SHRINKAGE_MAX < most;
     if is_small(keys)
-        && let Some((before, keys_before)) = counted().find(|(_, keys)| !is_small(*keys))
+        && let Some((before, keys_before)) = counted.into_iter().find(|(_, keys)| !is_small(*keys))
     {
         let what = format!(
             "the newest state has {}, but that of {} has {}: the database may have lost its data in between",

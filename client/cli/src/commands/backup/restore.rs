@@ -36,7 +36,7 @@ pub(crate) struct Restore {
     /// occurrence, 2 for the second, and so on
     #[arg(long, value_name = "N", requires = "at")]
     occurrence: Option<NonZeroUsize>,
-    /// Continue an interrupted restore whose token could not write the key trandb/restore. Any other restore is
+    /// Continue an interrupted restore that has no claim, or whose database was recovered. Any other restore is
     /// continued without this flag
     #[arg(long)]
     resume: bool,
