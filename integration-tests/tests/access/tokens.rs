@@ -123,6 +123,7 @@ async fn every_other_route_needs_admin() {
                     "/watch",
                     "/sessions/",
                     "/snapshots/",
+                    "/claims",
                 ]
                 .iter()
                 .any(|data| path.starts_with(data)),

@@ -127,6 +127,9 @@ async fn database_that_mirrors_a_prefix_repairs_its_own_keys() {
     shell.ok(&format!("put trandb/mirror {state}"));
     let backup = backup_of(&shell);
     shell.feed("txn", "put own 2\nput prices/tea 2\nput prices/new 2");
+    // The mirror of an earlier release has no claim.
+    assert_eq!(repair(&shell, &backup, "prices/ --replace"), Err(4));
+    assert_eq!(repair(&shell, &backup, "p --replace"), Ok([0; 5]));
     let mut predicates = Predicates::default();
     predicates.set_claim(
         Claim::new(1.into(), "prices/", ClaimPurpose::Mirror),

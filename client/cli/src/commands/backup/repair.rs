@@ -190,10 +190,14 @@ async fn prefix_of_unclaimed_mirror(client: &Client) -> Result<Option<String>, F
         Err(error) if error.code() == Some("forbidden") => None,
         entry => entry?,
     };
-    let state = entry.and_then(|entry| MirrorState::parse(&entry.value));
-    Ok(state
-        .filter(|it| it.claim().is_none())
-        .map(|it| it.prefix().to_owned()))
+    let Some(entry) = entry else { return Ok(None) };
+    match MirrorState::parse(&entry.value) {
+        // A restore or an import may have brought the state of another database.
+        Some(state) if state.claim().is_none() && is_own_state(client, &entry.value).await? => {
+            Ok(Some(state.prefix().to_owned()))
+        }
+        _ => Ok(None),
+    }
 }
 
 impl Differences {
@@ -272,7 +276,7 @@ async fn read(
         if !mirror.is_consistent() && (is_within || scope.covers(mirrored)) {
             defect = Some(RestoreError::IncompleteMirror);
         }
-        if newer != Newer::Keep && !is_within && !is_own_state(client, &state).await? {
+        if newer != Newer::Keep && !is_within && !is_own_state(client, state.as_bytes()).await? {
             let what = format!(
                 "the backup is of another database, a mirror of {mirrored:?}, so it may lack the other keys of {prefix:?}"
             );
@@ -295,8 +299,8 @@ async fn read(
 
 /// Whether the `state` of a mirror names this database as its target. A backup with that state then has this
 /// database's own keys too.
-async fn is_own_state(client: &Client, state: &Value) -> Result<bool, Failure> {
-    let state: serde_json::Value = serde_json::from_slice(state.as_bytes()).unwrap_or_default();
+async fn is_own_state(client: &Client, state: &[u8]) -> Result<bool, Failure> {
+    let state: serde_json::Value = serde_json::from_slice(state).unwrap_or_default();
     let own = client.cluster_overview().await?.database;
     Ok(own.is_some_and(|own| state["target"]["id"] == own))
 }
