@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use trandb_backup::{RESTORE_KEY, changes::Position};
-use trandb_client::{Client, Key, Value, claim::ClaimId};
+use trandb_client::{Key, Value, claim::ClaimId};
 
-use super::target::Target;
-use crate::{database::Database, error::Error, time::Time};
+use crate::{database::Database, time::Time};
 
 /// The key of the target that holds the state.
 pub const STATE_KEY: &str = "trandb/mirror";
@@ -84,21 +83,6 @@ pub(super) struct Writer {
 }
 
 impl MirrorState {
-    /// Reads the state of the mirror in `target`, and checks that its keys are those of one moment of the source.
-    pub async fn check(target: &Client) -> Result<Self, Error> {
-        let target = Target::open(target).await?;
-        target.check_moment()?;
-        let state = target.state.unwrap_or_default();
-        // A shard that is down may have lost its keys. A listing needs all shards.
-        target
-            .client
-            .list(&state.prefix)
-            .limit(1)
-            .await
-            .map_err(Error::Target)?;
-        Ok(state)
-    }
-
     /// Parses the value of [`STATE_KEY`]; `None` if it is something else.
     pub fn parse(value: &[u8]) -> Option<Self> {
         serde_json::from_slice(value).ok()

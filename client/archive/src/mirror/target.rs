@@ -49,6 +49,23 @@ fn to_json(state: &impl Serialize) -> String {
     serde_json::to_string(state).expect("the state is plain data")
 }
 
+impl MirrorState {
+    /// Reads the state of the mirror in `target`, and checks that its keys are those of one moment of the source.
+    pub async fn check(target: &Client) -> Result<Self, Error> {
+        let target = Target::open(target).await?;
+        target.check_moment()?;
+        let state = target.state.unwrap_or_default();
+        // A shard that is down may have lost its keys. A listing needs all shards.
+        target
+            .client
+            .list(&state.prefix)
+            .limit(1)
+            .await
+            .map_err(Error::Target)?;
+        Ok(state)
+    }
+}
+
 impl<'a> Target<'a> {
     /// Reads the state, and finds the mirror's claim. A database has one state, and so at most one such claim.
     pub(super) async fn open(client: &'a Client) -> Result<Self, Error> {

@@ -20,6 +20,7 @@ use super::{
 use crate::{
     database::{Database, Fate},
     error::{Error, RestoreError},
+    rights::lacks_right,
 };
 
 /// The state of a target before a restore writes to it.
@@ -186,11 +187,6 @@ pub async fn claims_of(target: &Client) -> Result<Option<Vec<Claim>>, Error> {
         }
         claims => claims.map(Some),
     }
-}
-
-/// Whether the token lacks a right. The refusals of claims have the same code, but also a reason.
-pub(super) fn lacks_right(error: &Error) -> bool {
-    matches!(error, Error::Database(error) if error.code() == Some("forbidden") && error.reason().is_none())
 }
 
 /// The first key of `target` that is not the record.

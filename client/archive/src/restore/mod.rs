@@ -18,7 +18,7 @@ use trandb_client::{Client, Entry, Mutation};
 
 pub use self::{mark::claims_of, record::RestoreRecord};
 use self::{
-    mark::{Found, Mark, lacks_right},
+    mark::{Found, Mark},
     patience::patiently,
     verification::{Expected, count_keys},
 };
@@ -28,7 +28,7 @@ use crate::{
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::{self, STATE_KEY},
-    rights::check_may_read,
+    rights::{check_may_read, lacks_right},
     time::Time,
 };
 

@@ -4,12 +4,13 @@ use serde::{Deserialize, Serialize};
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Key, Mutation, Value, Version};
 
-use super::{mark::lacks_right, patience::patiently};
+use super::patience::patiently;
 use crate::{
     archive::MomentPlace,
     database::Database,
     digest::Digest,
     error::{Error, RestoreError},
+    rights::lacks_right,
     time::Time,
 };
 

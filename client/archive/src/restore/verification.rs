@@ -7,12 +7,13 @@ use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{Client, Key, KeyPage, List};
 use trandb_common::limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX};
 
-use super::{mark::lacks_right, patience::patiently};
+use super::patience::patiently;
 use crate::{
     blocks::groups,
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::is_bookkeeping,
+    rights::lacks_right,
 };
 
 /// The entries that the target must have.

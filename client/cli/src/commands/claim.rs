@@ -10,11 +10,11 @@ use trandb_client::{
     claim::{Claim, ClaimId, ClaimPurpose},
 };
 
-use super::{cluster::print_rows, session::repeatable};
+use super::session::repeatable;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{escape, print::print},
+    io::{escape, print::print, table::print_rows},
 };
 
 pub(crate) const AFTER_HELP: &str = "\

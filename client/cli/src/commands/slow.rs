@@ -5,11 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use trandb_client::slow::SlowRequest;
 
-use super::cluster::table;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{escape, output::Output, print::as_json},
+    io::{escape, output::Output, print::as_json, table::table},
 };
 
 #[derive(Debug, Args)]

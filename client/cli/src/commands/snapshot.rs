@@ -4,13 +4,13 @@ use clap::Subcommand;
 use serde_json::json;
 use trandb_client::{SnapshotId, Ttl};
 
-use super::cluster::print_rows;
 use crate::{
     context::Context,
     failure::Failure,
     io::{
         escape,
         print::{print, print_only_json},
+        table::print_rows,
     },
     options::times::parse_ttl,
 };

@@ -9,4 +9,5 @@ pub(super) mod output;
 pub(super) mod print;
 pub(super) mod progress;
 pub(super) mod source;
+pub(super) mod table;
 pub(super) mod text;

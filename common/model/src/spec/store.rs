@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Claims, Now, Sessions, time::Deadline};
+use super::{CLAIM_ENDED, CLAIMED, Claims, Now, Sessions, time::Deadline};
 use crate::api::{
     Change, Check, Claim, ClaimAction, Id, Key, Range, Transaction, Ttl, Update, Version, Write,
 };
@@ -396,5 +396,42 @@ impl Store {
         let text = std::str::from_utf8(entry.value.trim_ascii()).ok();
         text.and_then(|text| text.parse().ok())
             .ok_or("not_an_integer")
+    }
+}
+
+impl Store {
+    /// All reasons for which the claims refuse a transaction in this state.
+    pub fn claim_refusals(&self, transaction: &Transaction) -> Vec<&'static str> {
+        let own = transaction.claim.as_ref();
+        let is_foreign = |claim: &&Claim| own.is_none_or(|(own, _)| own != *claim);
+        let is_in_the_way = |other: &Claim| {
+            matches!(own, Some((own, ClaimAction::Take)) if own.overlaps(other))
+                || transaction
+                    .writes
+                    .iter()
+                    .any(|write| self.writes_under(write, other))
+        };
+        let is_claimed = self.claims.iter().filter(is_foreign).any(is_in_the_way);
+        let has_ended = own.is_some_and(|(own, action)| {
+            let must_exist = match action {
+                ClaimAction::Use => true,
+                ClaimAction::Take => false,
+                ClaimAction::End => !transaction.writes.is_empty(),
+            };
+            must_exist && !self.claims.contains(own)
+        });
+        let reasons = [
+            is_claimed.then_some(CLAIMED),
+            has_ended.then_some(CLAIM_ENDED),
+        ];
+        reasons.into_iter().flatten().collect()
+    }
+
+    /// Whether `write` concerns a key of `claim`. The deletion of a range concerns only keys that have a value.
+    fn writes_under(&self, write: &Write, claim: &Claim) -> bool {
+        match write.key() {
+            Some(key) => claim.covers(key),
+            None => self.range(&write.keys()).any(|(key, _)| claim.covers(key)),
+        }
     }
 }

@@ -9,6 +9,14 @@ use super::{
 };
 use crate::{failure::Failure, io::progress::KeyProgress};
 
+/// An origin, with the facts that the summary repeats.
+pub(super) struct Opened {
+    pub(super) origin: Origin,
+    /// The file or archive that was chosen in a directory.
+    pub(super) from: Option<String>,
+    pub(super) warnings: Vec<String>,
+}
+
 /// All methods block for the disk.
 pub(super) enum Origin {
     File(Box<BackupFile>),

@@ -21,7 +21,7 @@ use trandb_client::{
 };
 use trandb_common::limits::{RANGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
 
-use super::{origin::Origin, restore::Opened};
+use super::origin::{Opened, Origin};
 use crate::{
     commands::export::with_session_ttls,
     context::Context,

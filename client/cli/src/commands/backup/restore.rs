@@ -12,7 +12,7 @@ use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Time, rehearse
 use super::{
     directory::{self, State, Wanted},
     file::BackupFile,
-    origin::Origin,
+    origin::{Opened, Origin},
     repair::{Newer, Repair},
 };
 use crate::{
@@ -52,14 +52,6 @@ pub(crate) struct Restore {
     /// Show what would be written and deleted, and change nothing
     #[arg(long)]
     dry_run: bool,
-}
-
-/// An origin, with the facts that the summary repeats.
-pub(super) struct Opened {
-    pub(super) origin: Origin,
-    /// The file or archive that was chosen in a directory.
-    pub(super) from: Option<String>,
-    pub(super) warnings: Vec<String>,
 }
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {

@@ -1,15 +1,15 @@
 //! Checks of the copies of the data: the last backup, and the claims of mirrors and restores.
 
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use indicatif::HumanDuration;
-use serde::{Serialize, Serializer};
 use trandb_archive::Time;
 use trandb_backup::RESTORE_KEY;
 use trandb_client::claim::{Claim, ClaimPurpose};
 
 use super::{
     finding::{Check, Report},
+    last_backup::LastBackup,
     survey::Survey,
 };
 
@@ -43,17 +43,6 @@ const BACKUP_OVERDUE: Check = Check::warning(
     "backup_overdue",
     "The log of the node with --backup-dir names the cause.",
 );
-
-/// The latest moment that a node's `--backup-dir` can restore.
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct LastBackup {
-    #[serde(serialize_with = "serialize_as_text")]
-    time: Time,
-    age_seconds: u64,
-    /// `regular` or `continuous`.
-    kind: &'static str,
-    node: String,
-}
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
     restores(survey, report);
@@ -133,16 +122,4 @@ fn last_backup(survey: &Survey) -> Option<LastBackup> {
         })
     });
     backups.max_by_key(|backup| backup.time)
-}
-
-fn serialize_as_text<S: Serializer>(time: &impl fmt::Display, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(time)
-}
-
-impl fmt::Display for LastBackup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = humantime::format_rfc3339_seconds(self.time.into());
-        let age = HumanDuration(Duration::from_secs(self.age_seconds));
-        write!(f, "{time}, {age} ago ({}, at {})", self.kind, self.node)
-    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use trandb_client::claim::Claim;
 
-use super::backups::LastBackup;
+use super::last_backup::LastBackup;
 use crate::{commands::claim, io::escape};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

@@ -8,6 +8,7 @@ mod backups;
 mod bundle;
 mod finding;
 mod health;
+mod last_backup;
 mod metrics;
 mod settings;
 mod survey;

@@ -1,0 +1,51 @@
+//! Prints rows as a table.
+
+use comfy_table::{CellAlignment, Table, presets};
+use serde::Serialize;
+
+use super::{output::Output, print::as_json};
+use crate::{context::Context, failure::Failure};
+
+/// Prints `rows` as a table, or as one line of JSON each. The columns `numbers` are aligned to the right.
+pub(crate) fn print_rows<T: Serialize, const N: usize>(
+    context: &Context,
+    head: [&str; N],
+    numbers: &[usize],
+    rows: &[T],
+    cells: impl Fn(&T) -> [String; N],
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    if context.json {
+        for row in rows {
+            output.write(&as_json(row)?)?;
+        }
+    } else {
+        output.write(table(head, numbers, rows.iter().map(cells)).as_bytes())?;
+    }
+    output.finish()
+}
+
+/// Formats columns with a header. The columns in `numbers` are aligned to the right.
+pub(crate) fn table<const N: usize>(
+    head: [&str; N],
+    numbers: &[usize],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
+    let mut table = Table::new();
+    table
+        .load_preset(presets::NOTHING)
+        .set_header(head)
+        .add_rows(rows);
+    for (at, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if numbers.contains(&at) {
+            column.set_cell_alignment(CellAlignment::Right);
+        }
+    }
+    let mut text = String::new();
+    for line in table.lines() {
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
