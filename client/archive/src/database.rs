@@ -28,6 +28,9 @@ pub(crate) struct Database {
     /// Whether it accepts [held](trandb_common::Ttl::held) times to live.
     #[serde(skip)]
     pub(crate) can_hold: bool,
+    /// A cluster has no `runs`, so its [`Fate`] does not show a start from older copies of its disks.
+    #[serde(skip)]
+    pub(crate) is_cluster: bool,
 }
 
 /// The place in which a follower finds its database.
@@ -139,6 +142,7 @@ impl From<&ClusterOverview> for Database {
             recoveries: count_recoveries(shards.map(|shard| shard.epoch)),
             members_epoch: members.map(|group| group.epoch),
             runs: overview.runs.clone(),
+            is_cluster: status.clustered,
             can_hold: overview.database.is_some()
                 && protocol.is_none_or(|version| version >= HOLDS_SINCE_PROTOCOL),
         }

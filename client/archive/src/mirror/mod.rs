@@ -273,6 +273,7 @@ impl Mirror {
             },
             first_key: first.map(|listed| listed.key),
             source_fate: target.fate_of_source(source),
+            is_source_cluster: source.is_cluster,
             start_over: self.memory().start_over.clone(),
         })
     }

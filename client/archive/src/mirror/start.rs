@@ -19,7 +19,8 @@
 //! | the target has no keys | no |
 //! | the mirror's claim has not covered the keys ever since they were copied | yes |
 //! | the source may have lost data since then, is being restored, or is empty | yes |
-//! | `--start-over` would delete a key: a cluster that was started from older copies of its disks shows no loss | yes |
+//! | `--start-over` would delete a key | yes |
+//! | `--start-over` from a cluster, which shows no loss after a start from older copies of its disks | yes |
 //! | any other | no |
 //!
 //! The confirmation is a code for the reason, for the [fingerprint](Survey::fingerprint) of the data, and for whether the
@@ -48,6 +49,7 @@ pub(super) enum Standing {
 
 /// The facts that take few requests.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Facts {
     pub(super) can_claim: bool,
     pub(super) is_same_database: bool,
@@ -60,6 +62,7 @@ pub(super) struct Facts {
     pub(super) first_key: Option<Key>,
     /// The fate of the source since the target's keys were copied.
     pub(super) source_fate: Fate,
+    pub(super) is_source_cluster: bool,
     pub(super) start_over: Option<StartOver>,
 }
 
@@ -156,6 +159,9 @@ fn risk(facts: &Facts, survey: &Survey) -> Option<&'static str> {
         _ if facts.start_over.is_some() && survey.deleted > 0 => {
             Some("the source lacks some of its keys")
         }
+        _ if facts.start_over.is_some() && facts.is_source_cluster => {
+            Some("a cluster cannot show that its keys are newer than those of the mirror")
+        }
         Standing::Mirror { .. } => None,
     }
 }
@@ -208,7 +214,7 @@ mod tests {
         standings
             .flat_map(fates)
             .flat_map(|(standing, source_fate)| {
-                (0..1 << 11).map(move |bits: u64| {
+                (0..1 << 12).map(move |bits: u64| {
                     let is = |bit: u8| (bits >> bit) & 1 == 1;
                     let facts = Facts {
                         can_claim: is(0),
@@ -218,6 +224,7 @@ mod tests {
                         standing,
                         first_key: is(4).then(state_key),
                         source_fate,
+                        is_source_cluster: is(11),
                         start_over: is(5).then(StartOver::default),
                     };
                     let survey = Survey {
@@ -241,7 +248,7 @@ mod tests {
                 && facts.source_fate == Fate::Kept
                 && !survey.is_source_being_restored
                 && survey.added + survey.overwritten > 0
-                && (survey.deleted == 0 || facts.start_over.is_none());
+                && (survey.deleted == 0 && !facts.is_source_cluster || facts.start_over.is_none());
             let may_be_last_copy = survey.overwritten + survey.deleted > 0 && !source_has_it_all;
             assert_ne!(decide(&facts, None), Ok(Start::Copy));
             match decide(&facts, Some(&survey)) {
@@ -269,6 +276,6 @@ mod tests {
                 Err(_) => {}
             }
         }
-        assert_eq!(reasons.len(), 11, "{reasons:?}");
+        assert_eq!(reasons.len(), 12, "{reasons:?}");
     }
 }
