@@ -34,6 +34,11 @@ pub(crate) fn entry_bytes((key, value, _): &(Key, Value, Option<Ttl>)) -> usize 
     key.as_bytes().len() + value.len() + 32
 }
 
+/// Like [`entry_bytes`], for an entry whose key is also checked. At most half as many of them fit into a group.
+pub(crate) fn checked_entry_bytes(entry: &(Key, Value, Option<Ttl>)) -> usize {
+    (entry_bytes(entry) + entry.0.as_bytes().len()).max(GROUP_BYTES_MAX / (GROUP_KEYS_MAX / 2))
+}
+
 /// The time to live at `now` of a key with `deadline`. It is at least a second.
 pub(crate) fn ttl_until(deadline: u64, now: u64) -> Ttl {
     Ttl::rounded_up(Duration::from_millis(deadline.saturating_sub(now)))

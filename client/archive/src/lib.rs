@@ -18,6 +18,7 @@
 //! - Nothing deletes what may be the last copy: see `archive/pruning.rs` and `mirror/start.rs`.
 //! - Order and age come from the log and from monotonic clocks. The wall clock only names moments.
 //! - A restore succeeds only if it has read back what its origin holds.
+//! - A restore overwrites no key. Where clients may have deleted keys, it writes the missing ones only on request.
 //! - A mirror commits its position together with the changes before it. Its claim keeps all other writers out.
 //!
 //! Tests: beside each module. `integration-tests/tests/client/copies` checks all of it against a model, and
@@ -47,6 +48,6 @@ pub use self::{
         Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey, compare,
         is_bookkeeping, promote, release_keys,
     },
-    restore::{Origin, RestoreRecord, claims_of, rehearse_restore, restore},
+    restore::{Origin, RestoreRecord, Resume, claims_of, rehearse_restore, restore},
     time::{CLOCK_SKEW_MAX, Time},
 };

@@ -10,7 +10,7 @@ use fastrand::Rng;
 use futures_util::future::{join, select};
 use tokio::{sync::watch, time::sleep};
 use trandb_archive::{
-    Archive, Choice, Error, Follower, Mirror, Place, Progress, Time, promote, restore,
+    Archive, Choice, Error, Follower, Mirror, Place, Progress, Resume, Time, promote, restore,
 };
 use trandb_client::Client;
 use trandb_database::clock::wall_clock;
@@ -90,8 +90,14 @@ impl Copies<'_> {
         };
         let began = self.timeline.now();
         let restoring = async |target: Client| {
-            let try_restore =
-                async |resumes| restore(&target, &mut archive().find(Choice::Last)?, resumes).await;
+            let try_restore = async |is_repeat: bool| {
+                let resume = if is_repeat {
+                    Resume::IfAbsent
+                } else {
+                    Resume::No
+                };
+                restore(&target, &mut archive().find(Choice::Last)?, resume).await
+            };
             repeat_after_restarts(try_restore).await
         };
         let outcome = target::run(restoring, (self.timeline, self.tally), rng).await?;

@@ -14,9 +14,12 @@ pub enum RestoreError {
     /// The target has the record of another restore.
     #[error("the database holds an unfinished restore of other keys, as of {0}")]
     OtherOrigin(Time),
-    /// A continued restore has found a key with another value, or keys that the origin lacks.
+    /// The target has a key with another value, a key that a client has just written, or keys that the origin lacks.
     #[error("the database holds other data: {0}")]
     OtherData(String),
+    /// A continued restore has not found this key, and no claim has kept clients away.
+    #[error("the database lacks the key {0:?}, which a client may have deleted")]
+    MayBeDeleted(Key),
     /// The record has changed meanwhile, or the claim has ended.
     #[error(
         "the restore was stopped: another one has taken over, its claim was ended, or the database has lost its data"

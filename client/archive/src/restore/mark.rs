@@ -4,9 +4,10 @@
 //! restore needs both. So it fails if the target has lost its data, or if a later restore has rewritten the record.
 //!
 //! A restore goes without a part that it cannot have. A target of an earlier release has no claims, and a token for
-//! some prefixes may neither claim all keys nor, as a rule, write the record.
+//! some prefixes may neither claim all keys nor, as a rule, write the record. Without a claim, each transaction
+//! checks that its keys are absent.
 
-use trandb_backup::RESTORE_KEY;
+use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{
     Check, Client, Committed, Key, KeyRange, Mutation, Reason, TransactionOps, Version,
     claim::{Claim, ClaimAction, ClaimPurpose},
@@ -20,8 +21,21 @@ use super::{
 use crate::{
     database::{Database, Fate},
     error::{Error, RestoreError},
+    mirror::is_bookkeeping,
     rights::lacks_right,
 };
+
+/// The treatment of a target that has keys, but no unbroken claim of this restore. A missing key of such a target may
+/// never have been written, or a client may have deleted it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resume {
+    /// Refuse the target.
+    No,
+    /// Complete the restore if no key is missing.
+    Verify,
+    /// Write the missing keys.
+    IfAbsent,
+}
 
 /// The state of a target before a restore writes to it.
 pub(super) struct Found {
@@ -30,9 +44,11 @@ pub(super) struct Found {
     claim: Option<Claim>,
     /// The target, if it has claims.
     claimable: Option<Database>,
-    /// Whether an earlier restore has kept clients away ever since it began.
-    pub(super) is_claimed: bool,
     pub(super) has_keys: bool,
+    /// Whether it has keys, and no earlier restore has kept clients away ever since it began.
+    pub(super) may_be_in_use: bool,
+    /// Whether the restore may write the missing keys.
+    pub(super) may_add: bool,
 }
 
 /// The mark of this restore.
@@ -43,9 +59,8 @@ pub(super) struct Mark {
 }
 
 impl Found {
-    /// Fails if the target has keys, unless they are claimed or the restore `resumes`. Clients may have deleted keys from
-    /// any other target, and a restore would bring those back.
-    pub(super) async fn read(target: &Client, resumes: bool) -> Result<Self, Error> {
+    /// Fails if `resume` refuses the target.
+    pub(super) async fn read(target: &Client, resume: Resume) -> Result<Self, Error> {
         let record = RestoreRecord::read(target).await?;
         let first_key = first_key(target).await?;
         let claims = claims_of(target).await?;
@@ -66,14 +81,18 @@ impl Found {
             .zip(claimed)
             .map(|(now, then)| now.fate_since(then));
         let is_claimed = claim.is_some() && matches!(fate, Some(Fate::Kept | Fate::Crashed));
+        let may_be_in_use = first_key.is_some() && !is_claimed;
         match first_key {
-            Some(key) if !(is_claimed || resumes) => Err(RestoreError::NotEmpty(key).into()),
+            Some(key) if may_be_in_use && resume == Resume::No => {
+                Err(RestoreError::NotEmpty(key).into())
+            }
             key => Ok(Self {
                 record,
                 claim,
                 claimable,
-                is_claimed,
                 has_keys: key.is_some(),
+                may_be_in_use,
+                may_add: !may_be_in_use || resume == Resume::IfAbsent,
             }),
         }
     }
@@ -134,8 +153,10 @@ impl Found {
 }
 
 impl Mark {
-    /// Commits `writes` under the mark.
-    pub(super) async fn write(&self, target: &Client, writes: Vec<Mutation>) -> Result<(), Error> {
+    /// Creates the keys of `block` in one transaction.
+    pub(super) async fn write(&self, target: &Client, block: Block) -> Result<(), Error> {
+        let put = |(key, value, ttl)| Mutation::put(key, value, ttl);
+        let writes = block.into_iter().map(put).collect();
         self.commit(target, writes, ClaimAction::Use).await
     }
 
@@ -161,8 +182,11 @@ impl Mark {
             return Ok(());
         }
         let check = self.record.map(|version| check_record(Some(version)));
+        let keys = writes.iter().map(|write| write.key().clone());
+        let unclaimed = keys.filter(|key| self.claim.is_none() && !is_bookkeeping(key));
+        let are_absent = unclaimed.map(|key| Check { key, version: None });
         let operations = TransactionOps {
-            checks: check.into_iter().collect(),
+            checks: check.into_iter().chain(are_absent).collect(),
             writes,
             ..TransactionOps::default()
         };
@@ -210,7 +234,15 @@ async fn commit(
         Err(Error::Database(error))
             if error.is_conflict() || error.reason() == Some(Reason::ClaimEnded) =>
         {
-            Err(RestoreError::Overtaken.into())
+            let mut keys = error.check_failures().iter().flat_map(|it| &it.key);
+            Err(Error::Restore(
+                match keys.find(|key| !is_bookkeeping(key)) {
+                    Some(key) => RestoreError::OtherData(format!(
+                        "a client has written the key {key:?}, which keeps that value"
+                    )),
+                    None => RestoreError::Overtaken,
+                },
+            ))
         }
         result => result,
     }

@@ -2,7 +2,7 @@
 //!
 //! 1. The origin is read once, so that damage is found before anything is written.
 //! 2. The target gets the [mark] of a restore. A later restore continues only the origin that the mark names.
-//! 3. The keys are written under the mark. A continued restore writes only the keys that are missing or expire.
+//! 3. The keys are written under the mark. A continued restore writes only the keys that are missing.
 //! 4. The target is read back and compared. Only then is the mark removed.
 
 mod mark;
@@ -14,17 +14,20 @@ use std::{collections::VecDeque, panic};
 
 use tokio::task::{JoinSet, yield_now};
 use trandb_backup::{Block, RESTORE_KEY};
-use trandb_client::{Client, Entry, Mutation};
+use trandb_client::{Client, Entry};
 
-pub use self::{mark::claims_of, record::RestoreRecord};
 use self::{
     mark::{Found, Mark},
     patience::patiently,
     verification::{Expected, count_keys},
 };
+pub use self::{
+    mark::{Resume, claims_of},
+    record::RestoreRecord,
+};
 use crate::{
     archive::{Moment, MomentPlace},
-    blocks::{entry_bytes, groups},
+    blocks::{checked_entry_bytes, entry_bytes, groups},
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::{self, STATE_KEY},
@@ -81,43 +84,42 @@ impl Origin for Moment {
 }
 
 /// Writes the keys of `origin` into `target`, and verifies them. It continues an interrupted restore of the same
-/// origin whose claim has held ever since. `resumes` also accepts any other target that has a part of the keys. The
-/// future may be dropped at any time.
+/// origin whose claim has held ever since. `resume` decides about any other target that has a part of the keys.
+/// The future may be dropped at any time.
 ///
 /// If the origin is the copy of a mirror, the target becomes a database of its own.
 pub async fn restore<O: Origin>(
     target: &Client,
     origin: &mut O,
-    resumes: bool,
+    resume: Resume,
 ) -> Result<(), O::Error> {
     let reader = &mut Reader::new(origin);
-    let (found, record) = survey(target, reader, resumes).await?;
-    // Clients may be using such a target. With a pipe that shows only after the first writes.
-    let may_be_in_use = found.has_keys && !found.is_claimed;
-    if may_be_in_use && reader.origin.can_rewind() {
-        count_part(target, reader).await?;
+    let (found, record) = survey(target, reader, resume).await?;
+    // With a pipe, the keys of clients show only after the first writes.
+    if found.may_be_in_use && reader.origin.can_rewind() {
+        count_part(target, reader, found.may_add).await?;
         reader.origin.rewind()?;
     }
-    // The target may have keys that a narrow token cannot list. So each key is read before it is written.
+    // A token that may not read the keys must fail before it leaves a record.
     let is_narrow = match patiently(|| check_may_read(target, "")).await {
         Err(error) if lacks_right(&error) => true,
         checked => checked.map(|()| false)?,
     };
     if is_narrow && let Some(block) = reader.peek().await? {
-        read_block(target, block).await?;
+        read_block(target, block, found.may_add).await?;
     }
-    let mark = if may_be_in_use && !reader.origin.can_rewind() {
-        // A new mark would stop the writes and the backups of a database that may turn out to be another one.
+    let mark = if found.may_be_in_use && !(found.may_add && reader.origin.can_rewind()) {
+        // A new mark would stop the writes and the backups of a database that may turn out to be another one. Its claim
+        // would also let the next restore write the missing keys unasked.
         found.earlier_mark()
     } else {
         found.mark(target, &record).await?
     };
-    let may_exist = found.has_keys || is_narrow;
-    let verified = match write_blocks(target, &mark, reader, may_exist).await? {
+    let verified = match write_blocks(target, &mark, reader, &found).await? {
         Ok(expected) => expected.verify(target).await,
         Err(error) => Err(error),
     };
-    if may_be_in_use
+    if found.may_be_in_use
         && let Err(Error::Restore(RestoreError::OtherData(_) | RestoreError::Differs { .. })) =
             verified
     {
@@ -139,11 +141,11 @@ pub async fn restore<O: Origin>(
 pub async fn rehearse_restore<O: Origin>(
     target: &Client,
     origin: &mut O,
-    resumes: bool,
+    resume: Resume,
 ) -> Result<u64, O::Error> {
     let reader = &mut Reader::new(origin);
-    survey(target, reader, resumes).await?;
-    let present = count_part(target, reader).await?;
+    let (found, _) = survey(target, reader, resume).await?;
+    let present = count_part(target, reader, found.may_add).await?;
     if reader.has_found_record {
         return Err(Error::from(RestoreError::IncompleteRestore).into());
     }
@@ -154,13 +156,13 @@ pub async fn rehearse_restore<O: Origin>(
 async fn survey<O: Origin>(
     target: &Client,
     reader: &mut Reader<'_, O>,
-    resumes: bool,
+    resume: Resume,
 ) -> Result<(Found, RestoreRecord), O::Error> {
-    let found = Found::read(target, resumes).await?;
+    let found = Found::read(target, resume).await?;
     let own = reader.identify().await?;
     let record = match &found.record {
         Some((earlier, _)) if earlier.matches(&own) => earlier.clone(),
-        Some((earlier, _)) if found.has_keys || resumes => {
+        Some((earlier, _)) if found.has_keys || resume != Resume::No => {
             return Err(Error::from(RestoreError::OtherOrigin(earlier.time)).into());
         }
         // A restore that has written no key yet may be replaced.
@@ -230,14 +232,16 @@ impl<'a, O: Origin> Reader<'a, O> {
     }
 }
 
-/// Counts the keys of the origin that the target has. Fails if the target has other keys or values.
+/// Counts the keys of the origin that the target has. Fails like [`read_block`], and if the target has other keys.
 async fn count_part<O: Origin>(
     target: &Client,
     reader: &mut Reader<'_, O>,
+    may_add: bool,
 ) -> Result<u64, O::Error> {
     let mut present = 0;
     while let Some(block) = reader.next_block().await? {
-        present += read_block(target, &block).await?.iter().flatten().count() as u64;
+        let found = read_block(target, &block, may_add).await?;
+        present += found.iter().flatten().count() as u64;
     }
     // Counted last, so that a key which expires meanwhile is no surplus.
     let count = count_keys(target).await?;
@@ -248,21 +252,25 @@ async fn count_part<O: Origin>(
     Ok(present)
 }
 
-/// Reads the keys of `block`. Fails if one of them has another value.
-async fn read_block(target: &Client, block: &Block) -> Result<Vec<Option<Entry>>, Error> {
+/// Reads the keys of `block`. Fails if one of them has another value. Fails at a missing key, unless the restore
+/// `may_add` it.
+async fn read_block(
+    target: &Client,
+    block: &Block,
+    may_add: bool,
+) -> Result<Vec<Option<Entry>>, Error> {
     let keys: Vec<_> = block.iter().map(|(key, ..)| key.clone()).collect();
     let mut found = patiently(|| target.get_many(&keys)).await?;
     for ((key, value, _), found) in block.iter().zip(&mut found) {
-        // An interrupted promotion has changed the state of a mirror.
-        found.take_if(|_| key.as_str() == STATE_KEY);
-        if found
-            .as_ref()
-            .is_some_and(|found| found.value != value.as_bytes())
-        {
-            return Err(RestoreError::OtherData(format!(
-                "the key {key:?} has another value than in the backup"
-            ))
-            .into());
+        match found {
+            // A promotion has changed or deleted the state of a mirror.
+            _ if key.as_str() == STATE_KEY => *found = None,
+            None if !may_add => return Err(RestoreError::MayBeDeleted(key.clone()).into()),
+            Some(found) if found.value != value.as_bytes() => {
+                let what = format!("the key {key:?} has another value than in the backup");
+                return Err(RestoreError::OtherData(what).into());
+            }
+            _ => {}
         }
     }
     Ok(found)
@@ -273,19 +281,34 @@ async fn write_blocks<O: Origin>(
     target: &Client,
     mark: &Mark,
     reader: &mut Reader<'_, O>,
-    may_exist: bool,
+    found: &Found,
 ) -> Result<Result<Expected, Error>, O::Error> {
+    let bytes = match mark.claim {
+        Some(_) => entry_bytes,
+        None => checked_entry_bytes,
+    };
     let (mut expected, mut in_flight, mut written) = (Expected::new(), VecDeque::new(), Ok(()));
     let read = async {
         while written.is_ok()
-            && let Some(block) = reader.next_block().await?
+            && let Some(mut block) = reader.next_block().await?
         {
             expected.add(&block);
+            if found.has_keys {
+                let mut entries = match read_block(target, &block, found.may_add).await {
+                    Ok(entries) => entries.into_iter(),
+                    Err(error) => {
+                        written = Err(error);
+                        break;
+                    }
+                };
+                let kept = block.extract_if(.., |_| entries.next().flatten().is_some());
+                expected.allow_expiry(&kept.collect());
+            }
             // A full block leaves no room for the check of the record.
-            for group in groups(block, entry_bytes) {
+            for group in groups(block, bytes) {
                 // A set of one task, which ends with this future.
-                let mut task = JoinSet::new();
-                task.spawn(write_block(target.clone(), mark.clone(), group, may_exist));
+                let (mut task, target, mark) = (JoinSet::new(), target.clone(), mark.clone());
+                task.spawn(async move { mark.write(&target, group).await });
                 in_flight.push_back(task);
                 if in_flight.len() >= CONCURRENCY && written.is_ok() {
                     written = join_oldest(&mut in_flight).await;
@@ -299,24 +322,6 @@ async fn write_blocks<O: Origin>(
         written = written.and(join_oldest(&mut in_flight).await);
     }
     read.map(|()| written.map(|()| expected))
-}
-
-/// Writes `block` in one transaction.
-async fn write_block(
-    target: Client,
-    mark: Mark,
-    mut block: Block,
-    may_exist: bool,
-) -> Result<(), Error> {
-    if may_exist {
-        let mut found = read_block(&target, &block).await?.into_iter();
-        // A key that expires is written again, so that the verification knows how long it lasts.
-        block.retain(|(.., ttl)| found.next().flatten().is_none() || ttl.is_some());
-    }
-    let writes = block
-        .into_iter()
-        .map(|(key, value, ttl)| Mutation::put(key, value, ttl));
-    mark.write(&target, writes.collect()).await
 }
 
 /// Waits for the oldest write, so that later writes cannot starve it under a token's rate.

@@ -50,6 +50,13 @@ impl Expected {
         }
     }
 
+    /// Accepts that the `kept` entries expire at any time. An earlier restore has started their times to live.
+    pub(super) fn allow_expiry(&mut self, kept: &Block) {
+        for (key, value, _) in kept.iter().filter(|(.., ttl)| ttl.is_some()) {
+            self.expiring.insert(hash(key, value.as_bytes()), 0);
+        }
+    }
+
     /// Reads all keys of `target`. They must be exactly the expected ones, except for those whose time may be over.
     pub(super) async fn verify(mut self, target: &Client) -> Result<(), Error> {
         let (mut expected, mut found) = (self.permanent, Digest::default());

@@ -88,8 +88,14 @@ impl From<Error> for Failure {
 fn restore_hint(error: &RestoreError) -> &'static str {
     match error {
         RestoreError::NotEmpty(_) => {
-            "restore into an empty one, repair a part with --prefix, or add --resume if this is an interrupted restore \
-             that no client has used"
+            "restore into an empty one, repair a part with --prefix, or add --resume --if-absent if this is an \
+             interrupted restore that no client has used"
+        }
+        RestoreError::MayBeDeleted(_) => {
+            "add --if-absent to write all missing keys, even those that clients have deleted"
+        }
+        RestoreError::OtherData(_) => {
+            "restore into an empty one, or keep its keys and add the missing ones with --prefix and --if-absent"
         }
         RestoreError::IncompleteMirror => {
             "a restore has written all that it has, and `trandb mirror promote --yes` accepts that"

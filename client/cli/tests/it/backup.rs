@@ -106,8 +106,9 @@ fn restore_splits_only_a_full_block() {
         assert_eq!(fake.entries(), expected);
         let requests = fake.requests();
         let commits = requests.iter().filter(|line| line.starts_with("POST"));
+        // A full block takes three transactions without a claim.
         // The record is written and deleted, and the last request acknowledges.
-        assert_eq!(commits.count(), count + usize::from(count > 1) + 3);
+        assert_eq!(commits.count(), count + 2 * usize::from(count > 1) + 3);
     }
 }
 
@@ -148,11 +149,15 @@ fn resumed_restore_fills_every_gap() {
         let subset = (0..BLOCKS).filter(|number| (written >> number) & 1 == 1);
         let before = entries(subset.map(|number| &blocks[number]));
         let fake = fake_with(&before);
-        if !before.is_empty() {
+        let mut resume = vec!["restore", "--resume", &file.path];
+        if !before.is_empty() && before != entries(&blocks) {
             trandb_at(&fake.url(), &["restore", &file.path]).fails_with(3);
+            let refusal = trandb_at(&fake.url(), &resume).fails_with(3);
+            assert!(refusal.contains("add --if-absent"), "{refusal}");
             assert_eq!(fake.entries(), before);
+            resume.push("--if-absent");
         }
-        trandb_at(&fake.url(), &["restore", "--resume", &file.path]).ok();
+        trandb_at(&fake.url(), &resume).ok();
         assert_eq!(fake.entries(), entries(&blocks), "{written:b}");
     }
 }
@@ -160,7 +165,13 @@ fn resumed_restore_fills_every_gap() {
 #[test]
 fn resumed_restore_skips_no_block_that_it_cannot_check() {
     let file = File::with(&frames(blocks()).concat());
-    let resume = ["--retries=0", "restore", "--resume", &file.path];
+    let resume = [
+        "--retries=0",
+        "restore",
+        "--resume",
+        "--if-absent",
+        &file.path,
+    ];
     let fake = Fake::with([("6/0000", &b"6/0000"[..])]);
     fake.answer_transactions(answer_with(&Problem::new(ErrorCode::NotReady, "as told")));
     assert_incomplete(&trandb_at(&fake.url(), &resume));
@@ -176,7 +187,11 @@ fn resume_writes_nothing_into_a_database_with_other_keys() {
         File::with(&frames(blocks()).concat()),
         Fake::with([("other", &b"key"[..])]),
     );
-    trandb_at(&fake.url(), &["restore", "--resume", &file.path]).fails_with(3);
+    trandb_at(
+        &fake.url(),
+        &["restore", "--resume", "--if-absent", &file.path],
+    )
+    .fails_with(3);
     assert_eq!(fake.entries().len(), 1);
 }
 
@@ -254,12 +269,13 @@ fn resume_continues_with_the_backup_that_it_began() {
     save(&folder, "second", 2, 9);
 
     let before = fake.entries();
-    let dry = trandb_at(&fake.url(), &["restore", path, "--resume", "--dry-run"]);
+    let resume = ["restore", path, "--resume", "--if-absent"];
+    let dry = trandb_at(&fake.url(), &[&resume[..], &["--dry-run"]].concat());
     assert!(dry.stderr.contains("would add 1 key to"), "{dry:?}");
     assert_eq!(fake.entries(), before);
     // The fake has no claims, so clients may have deleted keys.
     trandb_at(&fake.url(), &["restore", path]).fails_with(3);
-    trandb_at(&fake.url(), &["restore", path, "--resume"]).ok();
+    trandb_at(&fake.url(), &resume).ok();
     assert_eq!(fake.entries(), entries(&[block(1, 9)]));
 }
 

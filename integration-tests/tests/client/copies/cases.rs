@@ -8,8 +8,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_archive::{
-    Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, compare, promote, release_keys,
-    restore,
+    Error, Mirror, MirrorError, MirrorState, Resume, STATE_KEY, StartOver, compare, promote,
+    release_keys, restore,
 };
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Key, Mutation, Ttl};
@@ -329,11 +329,24 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
         let client = target.client();
         // The restore tries a page before it writes. It reads its keys back after the short one has expired.
         target.delay("/values", seconds(4));
-        let (restored, ()) = tokio::join!(restore(&client, &mut moment, false), async {
+        let (restored, ()) = tokio::join!(restore(&client, &mut moment, Resume::No), async {
             sleep(seconds(5)).await;
             super::restoring::write_under_claim(&client, deleted, None).await;
         });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
+        if is_restored {
+            // A client renews a key with its old value.
+            client
+                .put("long", "v")
+                .ttl(seconds(9_000))
+                .await
+                .expect("written");
+            moment.rewind().expect("readable");
+            restore(&client, &mut moment, Resume::IfAbsent)
+                .await
+                .expect("restored");
+            assert!(ttl(&client, "long").await > 600);
+        }
     }
 }
 
@@ -498,7 +511,7 @@ async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
     sleep(seconds(2)).await;
     let mut moment = followed.archive().moment(None).expect("a moment");
     target.delay("/transactions", seconds(1));
-    restore(&target.client(), &mut moment, false)
+    restore(&target.client(), &mut moment, Resume::No)
         .await
         .expect("restored");
     assert!(ttl(&target.client(), "k300").await > 280);

@@ -3,7 +3,7 @@
 use std::{future::pending, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use trandb_archive::{Error, Mirror, MirrorError, StartOver, compare, promote, restore};
+use trandb_archive::{Error, Mirror, MirrorError, Resume, StartOver, compare, promote, restore};
 use trandb_client::Client;
 
 use super::{
@@ -43,7 +43,7 @@ async fn every_tool_reaches_the_last_page() {
     followed.kill().await;
     assert_has(&to, &keys).await;
     let mut moment = followed.archive().moment(None).expect("a moment");
-    restore(&restored.client(), &mut moment, false)
+    restore(&restored.client(), &mut moment, Resume::No)
         .await
         .expect("restored");
     assert_has(&restored.client(), &keys).await;

@@ -14,7 +14,7 @@ use http::{Request, Response};
 use serde_json::json;
 use tokio::time::sleep;
 use trandb_archive::{
-    Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Time, restore,
+    Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Resume, Time, restore,
 };
 use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{
@@ -73,7 +73,7 @@ impl Origin for SmallBlocks {
 async fn attempt(
     target: &Site,
     moment: Moment,
-    resumes: bool,
+    resume: Resume,
     dies_at: u64,
     rng: &mut Rng,
 ) -> Option<Result<(), Error>> {
@@ -88,7 +88,7 @@ async fn attempt(
             rest,
             is_pipe: rng.u8(..3) == 0,
         },
-        resumes,
+        resume,
     )))
     .await
 }
@@ -128,9 +128,21 @@ impl World {
             let dies_at = if round < 3 { self.rng.u64(1..40) } else { 0 };
             // An attempt that was killed at its last response is complete, and has left no record.
             let resumes = round > 0 && !keys_of(&client, 0).await.contains_key(RESTORE_KEY);
-            if let Some(result) = attempt(target, moment, resumes, dies_at, &mut self.rng).await {
+            let resume = if resumes {
+                Resume::IfAbsent
+            } else {
+                Resume::No
+            };
+            if let Some(result) = attempt(target, moment, resume, dies_at, &mut self.rng).await {
                 result.expect("restored");
-                assert_same(&keys_of(&client, self.clock.now()).await, &expected);
+                let (found, mut expected) = (keys_of(&client, self.clock.now()).await, expected);
+                // The keys of an earlier round have aged since.
+                for (key, (_, deadline)) in found.iter().filter(|_| round > 0) {
+                    if let Some((_, latest)) = expected.get_mut(key) {
+                        *latest = latest.map(|latest| latest.min(deadline.unwrap_or(latest)));
+                    }
+                }
+                assert_same(&found, &expected);
                 assert_eq!(client.list_claims().await.expect("listed"), []);
                 self.seen.add(if round > 0 {
                     "resumed restore"
@@ -178,7 +190,7 @@ impl World {
             .ok()
             .filter(|other| other.time() != place.time())
         {
-            let refused = attempt(target, other, true, 0, &mut self.rng).await;
+            let refused = attempt(target, other, Resume::IfAbsent, 0, &mut self.rng).await;
             assert!(
                 matches!(
                     refused,
@@ -194,7 +206,7 @@ impl World {
             && self.rng.u8(..3) == 0
         {
             write_under_claim(&client, "intruder", Some("v")).await;
-            let failed = attempt(target, again, true, 0, &mut self.rng).await;
+            let failed = attempt(target, again, Resume::IfAbsent, 0, &mut self.rng).await;
             assert!(
                 matches!(
                     failed,
@@ -230,17 +242,18 @@ async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
     for second in 0..8 {
         let target = Site::start("target", clock);
         target.delay("/transactions", Duration::from_secs(1));
-        let (first, ()) = tokio::join!(attempt(&target, moment(), false, 0, &mut rng), async {
-            sleep(Duration::from_millis(1_000 * second + 500)).await;
-            target.restart(Loss::All, async |_| {}).await;
-        });
+        let (first, ()) =
+            tokio::join!(attempt(&target, moment(), Resume::No, 0, &mut rng), async {
+                sleep(Duration::from_millis(1_000 * second + 500)).await;
+                target.restart(Loss::All, async |_| {}).await;
+            });
         failures += usize::from(first.expect("no kill").is_err());
         let keys = keys_of(&target.client(), 0).await;
         assert!(
             keys.is_empty() || keys.contains_key(RESTORE_KEY) || values(&keys) == whole,
             "a loss after {second} s leaves {keys:?}"
         );
-        let resumed = attempt(&target, moment(), true, 0, &mut rng).await;
+        let resumed = attempt(&target, moment(), Resume::IfAbsent, 0, &mut rng).await;
         resumed.expect("no kill").expect("restored");
         assert_eq!(values(&keys_of(&target.client(), 0).await), whole);
     }
@@ -272,23 +285,27 @@ async fn database_in_use_gets_no_mark_and_no_unasked_key() {
         let (in_use, partial) = (Site::start("in-use", clock), Site::start("partial", clock));
         let client = in_use.client();
         client.put("live", "1").await.expect("written");
-        let ended = attempt(&in_use, moment(), true, dies_at, &mut rng).await;
+        let ended = attempt(&in_use, moment(), Resume::IfAbsent, dies_at, &mut rng).await;
         assert!(!matches!(ended, Some(Ok(()))));
         client.put("live", "2").await.expect("no claim");
         assert!(!keys_of(&client, 0).await.contains_key(RESTORE_KEY));
 
         let client = partial.client();
-        let _ = attempt(&partial, moment(), false, dies_at, &mut rng).await;
+        let _ = attempt(&partial, moment(), Resume::No, dies_at, &mut rng).await;
         let claims = client.list_claims().await.expect("listed");
+        let mut keys = keys_of(&client, 0).await;
+        keys.remove(RESTORE_KEY);
         if let Some(claim) = claims.first()
-            && keys_of(&client, 0).await.len() > 1
+            && let Some((deleted, _)) = keys.pop_first()
+            && !keys.is_empty()
         {
+            write_under_claim(&client, &deleted, None).await;
             if dies_at % 2 == 0 {
                 client.end_claim(claim).await.expect("ended");
             } else {
                 recover_with_its_claim(&partial, claim).await;
             }
-            let refused = attempt(&partial, moment(), false, 0, &mut rng).await;
+            let refused = attempt(&partial, moment(), Resume::No, 0, &mut rng).await;
             assert!(
                 matches!(
                     refused,
@@ -296,6 +313,15 @@ async fn database_in_use_gets_no_mark_and_no_unasked_key() {
                 ),
                 "{refused:?}"
             );
+            let refused = attempt(&partial, moment(), Resume::Verify, 0, &mut rng).await;
+            assert!(
+                matches!(
+                    refused,
+                    Some(Err(Error::Restore(RestoreError::MayBeDeleted(_))))
+                ),
+                "{refused:?}"
+            );
+            assert!(!keys_of(&client, 0).await.contains_key(&deleted));
             given_up += 1;
         }
     }
@@ -312,7 +338,7 @@ async fn key_that_comes_just_before_the_claim_leaves_the_target_alone() {
         followed.archive().moment(None).expect("a moment"),
     );
     target.delay("/transactions", Duration::from_secs(2));
-    let (refused, ()) = tokio::join!(attempt(&target, moment, false, 0, &mut rng), async {
+    let (refused, ()) = tokio::join!(attempt(&target, moment, Resume::No, 0, &mut rng), async {
         sleep(Duration::from_secs(1)).await;
         client.put("early", "v").await.expect("written");
     });
@@ -325,6 +351,35 @@ async fn key_that_comes_just_before_the_claim_leaves_the_target_alone() {
     );
     assert_eq!(keys_of(&client, 0).await.len(), 1);
     assert_eq!(client.list_claims().await.expect("listed"), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restore_without_a_claim_overwrites_no_write_of_a_client() {
+    let (clock, mut rng) = (TrueClock::start(), Rng::with_seed(1));
+    let (source, followed) = archived_source(clock, &mut rng).await;
+    for key in source.present().keys() {
+        let target = Site::start("target", clock);
+        let (client, moment) = (
+            target.client(),
+            followed.archive().moment(None).expect("a moment"),
+        );
+        target.set_can_hold(false);
+        // The record is written after two seconds, and the first keys after four.
+        target.delay("/transactions", Duration::from_secs(2));
+        let (stopped, ()) =
+            tokio::join!(attempt(&target, moment, Resume::No, 0, &mut rng), async {
+                sleep(Duration::from_secs(3)).await;
+                client.put(key, "of a client").await.expect("written");
+            });
+        assert!(
+            matches!(
+                stopped,
+                Some(Err(Error::Restore(RestoreError::OtherData(_))))
+            ),
+            "{stopped:?}"
+        );
+        assert_eq!(keys_of(&client, 0).await[key].0, "of a client");
+    }
 }
 
 /// An earlier release leaves a record without a claim, and so does an operator who gives a restore up.
@@ -356,7 +411,7 @@ async fn restore_without_a_claim_takes_one_unless_clients_have_written() {
         target.delay("/transactions", Duration::from_secs(2));
         let mut was_claimed = false;
         let restored = tokio::select! {
-            restored = restore(&client, &mut origin, true) => restored,
+            restored = restore(&client, &mut origin, Resume::IfAbsent) => restored,
             () = async { loop {
                 sleep(Duration::from_millis(700)).await;
                 was_claimed |= !client.list_claims().await.expect("listed").is_empty();
@@ -397,9 +452,9 @@ async fn restore_waits_out_a_rate_at_every_request() {
     let rated = Rated(InProcessServer::new(&[]), AtomicU64::new(0));
     let client = Client::builder().retries(RetryPolicy::none());
     let client = client.transport(rated).build().expect("legal");
-    for resumes in [false, true] {
+    for resume in [Resume::No, Resume::IfAbsent] {
         moment.rewind().expect("readable");
-        restore(&client, &mut moment, resumes)
+        restore(&client, &mut moment, resume)
             .await
             .expect("restored");
     }

@@ -7,7 +7,7 @@ use std::{
 
 use clap::Args;
 use tokio::task::spawn_blocking;
-use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Time, rehearse_restore};
+use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Resume, Time, rehearse_restore};
 
 use super::{
     directory::{self, State, Wanted},
@@ -36,18 +36,19 @@ pub(crate) struct Restore {
     /// occurrence, 2 for the second, and so on
     #[arg(long, value_name = "N", requires = "at")]
     occurrence: Option<NonZeroUsize>,
-    /// Continue an interrupted restore that has no claim, or whose database was recovered. Any other restore is
-    /// continued without this flag
-    #[arg(long)]
+    /// Continue an interrupted restore that has no claim, or whose database was recovered. Missing keys are written
+    /// only with --if-absent. Any other restore is continued without this flag
+    #[arg(long, group = "in_use")]
     resume: bool,
     /// Restore only the keys with this prefix, into a database that is in use
-    #[arg(long, conflicts_with = "resume")]
+    #[arg(long, group = "in_use")]
     prefix: Option<String>,
-    /// With --prefix: write only the missing keys, and keep those that have changed or are new
-    #[arg(long, requires = "prefix")]
+    /// With --prefix: write only the missing keys, and keep those that have changed or are new. With --resume:
+    /// write the missing keys, even those that clients have deleted
+    #[arg(long, requires = "in_use")]
     if_absent: bool,
     /// With --prefix: also overwrite the keys that have changed, and delete those that are new
-    #[arg(long, requires = "prefix", conflicts_with = "if_absent")]
+    #[arg(long, requires = "prefix", conflicts_with_all = ["if_absent", "resume"])]
     replace: bool,
     /// Show what would be written and deleted, and change nothing
     #[arg(long)]
@@ -96,12 +97,15 @@ async fn run(context: &Context, options: &Restore, opened: &mut Opened) -> Resul
         return repair.run(context, opened).await;
     }
     let (target, origin) = (&context.client, &mut opened.origin);
+    let resume = match (options.resume, options.if_absent) {
+        (false, _) => Resume::No,
+        (true, false) => Resume::Verify,
+        (true, true) => Resume::IfAbsent,
+    };
     let restored = if options.dry_run {
-        rehearse_restore(target, origin, options.resume)
-            .await
-            .map(Some)
+        rehearse_restore(target, origin, resume).await.map(Some)
     } else {
-        let restored = trandb_archive::restore(target, origin, options.resume);
+        let restored = trandb_archive::restore(target, origin, resume);
         Box::pin(restored).await.map(|()| None)
     };
     let mut summary = origin.summary();
