@@ -61,7 +61,7 @@ impl Entries {
         }
     }
 
-    fn delete(&self, shard: &mut Shard, numbers: Range<usize>) {
+    fn delete(&self, shard: &mut Shard, numbers: impl Iterator<Item = usize>) {
         for number in numbers {
             let _ = shard.apply(&Command::Delete {
                 key: self.key(number),
@@ -133,4 +133,19 @@ fn large_values_get_the_memory_of_small_ones() {
         small.delete(shard, 0..KEYS_AFTER_GROWTH * 3 / 4);
         large.write(shard, 0..15);
     });
+}
+
+/// The remaining entries must not keep the pages of their deleted neighbours.
+#[test]
+fn large_values_get_the_memory_of_scattered_medium_ones() {
+    let large = Entries::new(17, 1_000_000..1_000_001);
+    for medium in [Entries::new(16, 2_000..2_001), Entries::new(1_000, 0..1)] {
+        let test = "large_values_get_the_memory_of_scattered_medium_ones";
+        let count = 24_000_000 / (medium.key_bytes + medium.value_bytes.start);
+        assert_resident(test, &format!("{medium:?}"), 90..120, |shard| {
+            medium.write(shard, 0..count);
+            medium.delete(shard, (0..count).filter(|number| number % 3 > 0));
+            large.write(shard, 0..16);
+        });
+    }
 }

@@ -36,8 +36,9 @@ use crate::{
     commands::split::MovedOutcome,
     contention::{lock_queue::ReservedRange, locks::Lock},
     store::{
-        entry::{Entry, entry_bytes, is_packed},
+        entry::{Entry, entry_bytes},
         key_map::KeyMapBuilder,
+        large_entries::is_shared,
         undo_log::SnapshotHandle,
     },
     transactions::{
@@ -359,7 +360,7 @@ impl SnapshotRestorer {
         self.add_beside(chunk, None)
     }
 
-    /// Like [`add`](Self::add). The new shard shares the unchanged values of `old`, unless their entries are packed.
+    /// Like [`add`](Self::add). The new shard shares the unchanged large values of `old`.
     ///
     /// # Errors
     ///
@@ -399,7 +400,7 @@ impl SnapshotRestorer {
     /// Replaces the value of an entry by that of `old`, if they are equal.
     fn share_value(&mut self, item: &mut Item, old: &Shard) {
         if let Item::Entry(key, value, _) | Item::ExpiringEntry(key, value, ..) = item
-            && !is_packed(key.as_bytes().len(), value.len())
+            && is_shared(key.as_bytes().len(), value.len())
             && let Some(entry) = old.entries.get(key)
             && entry.value == value.as_bytes()
         {

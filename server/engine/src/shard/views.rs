@@ -75,6 +75,11 @@ impl Shard {
         self.entries.generations_mut().set_budget(bytes);
     }
 
+    /// Drops the before-images beyond their [limit](Self::limit_old_values) now. Otherwise the next change drops them.
+    pub fn shed_old_values(&mut self) {
+        self.entries.generations_mut().enforce_budget();
+    }
+
     /// Whether changes of keys may leave before-images.
     pub fn keeps_old_values(&self) -> bool {
         !self.entries.generations().is_empty()

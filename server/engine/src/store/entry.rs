@@ -96,7 +96,7 @@ pub struct VersionedValue {
 pub(crate) struct Entry<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
-    /// The value, unless the entry is packed.
+    /// The value, if it is [shared](super::large_entries::is_shared).
     shared: Option<&'a Value>,
     pub(crate) counter: u64,
     pub(crate) deadline: Option<LogTime>,

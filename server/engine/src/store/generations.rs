@@ -195,6 +195,11 @@ impl Generations {
             return;
         }
         self.insert(newest, key.clone(), || before.map(BeforeImage::from));
+        self.enforce_budget();
+    }
+
+    /// Drops the oldest images until the rest fits the budget.
+    pub(crate) fn enforce_budget(&mut self) {
         while self.bytes > self.budget {
             self.drop_oldest_images();
         }

@@ -7,6 +7,7 @@ pub(super) mod entry;
 pub(super) mod generations;
 pub(super) mod hash_index;
 pub(super) mod key_map;
+pub(super) mod large_entries;
 pub(crate) mod prefix_search;
 pub(super) mod session_tables;
 pub(super) mod slab;

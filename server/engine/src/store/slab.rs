@@ -76,7 +76,7 @@ impl Slab {
     fn next_page_records(&self) -> usize {
         let bytes = (self.capacity_bytes() / PAGE_DIVISOR).next_power_of_two();
         let bytes = bytes.clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) - ALLOCATOR_BYTES;
-        (bytes / self.record_bytes).min(1 << u16::BITS)
+        (bytes / self.record_bytes).clamp(1, 1 << u16::BITS)
     }
 
     /// The memory of all pages, in bytes.

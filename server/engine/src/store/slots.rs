@@ -1,8 +1,8 @@
 //! The keys, values and versions of a shard, numbered without gaps.
 //!
 //! A small entry is packed into the [slab](super::slab) for its size. It needs no allocation of its own, and takes 13
-//! bytes beside its key and value. Its value is copied when it is read. A large entry shares its value with readers
-//! and logs.
+//! bytes beside its key and value. Its value is copied when it is read. All other entries are
+//! [large](super::large_entries).
 //!
 //! The last record of a slab moves into the place of a removed one. A record does not store its slot, so the caller
 //! [finds](FindSlot) that by the record's key.
@@ -10,7 +10,8 @@
 use trandb_common::{Key, Value};
 
 use super::{
-    entry::{Entry, OwnedEntry, SlotNumber, is_packed, packing_savings},
+    entry::{Entry, SlotNumber, is_packed, packing_savings},
+    large_entries::LargeEntries,
     slab::{Address, Slab},
 };
 
@@ -36,7 +37,7 @@ pub(crate) struct Slots {
     locations: Vec<Location>,
     /// Indexed by [`slab_number`].
     slabs: Vec<Slab>,
-    large: Vec<OwnedEntry>,
+    large: LargeEntries,
     packing_savings: u64,
 }
 
@@ -108,7 +109,7 @@ impl Slots {
     #[inline]
     fn key_at(&self, location: Location) -> &[u8] {
         if location.length == LARGE {
-            return self.large[location.large_index()].key.as_bytes();
+            return self.large.get(location.large_index()).key;
         }
         let record = self.slabs[slab_number(location.length)].get(location.address);
         let (key_bytes, _, rest) = unpack(record);
@@ -120,7 +121,7 @@ impl Slots {
     pub(crate) fn get(&self, slot: SlotNumber) -> Entry<'_> {
         let location = self.locations[slot.index()];
         if location.length == LARGE {
-            return self.large[location.large_index()].as_entry();
+            return self.large.get(location.large_index());
         }
         let record = self.slabs[slab_number(location.length)].get(location.address);
         let (key_bytes, counter, rest) = unpack(record);
@@ -149,8 +150,7 @@ impl Slots {
             self.free(slot, find_slot);
             self.locations[slot.index()] = self.store(key, value, counter);
         } else if length == LARGE {
-            let entry = &mut self.large[location.large_index()];
-            (entry.value, entry.counter) = (value.clone(), counter);
+            self.large.set(location.large_index(), key, value, counter);
         } else {
             location.length = length;
             let record = self.slabs[slab_number(length)].get_mut(location.address);
@@ -171,11 +171,7 @@ impl Slots {
     fn store(&mut self, key: &Key, value: &Value, counter: u64) -> Location {
         let length = packed_length(key, value, counter);
         if length == LARGE {
-            self.large.push(OwnedEntry {
-                key: key.clone(),
-                value: value.clone(),
-                counter,
-            });
+            self.large.push(key, value, counter);
             return Location::large(self.large.len() - 1);
         }
         let missing = self.slabs.len()..slab_number(length) + 1;
@@ -200,9 +196,6 @@ impl Slots {
         let moved = find_slot(self, self.key_at(last));
         if freed.length == LARGE {
             self.large.swap_remove(freed.large_index());
-            if self.large.len() < self.large.capacity() / 4 {
-                self.large.shrink_to(2 * self.large.len());
-            }
         } else {
             self.packing_savings -= packing_savings(self.key_at(freed).len());
             self.slabs[slab_number(freed.length)].swap_remove(freed.address);
@@ -233,6 +226,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::store::entry::OwnedEntry;
 
     fn scan(slots: &Slots, key: &[u8]) -> SlotNumber {
         let mut all = (0..slots.len()).map(SlotNumber::new);
@@ -260,9 +254,10 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(30))]
 
         /// The sizes fill several pages of two slabs. Sizes and counters lie on both sides of the largest packed ones.
+        /// Medium entries share a slab, change it, and outgrow the last one.
         #[test]
         fn slots_match_a_vector(
-            steps in prop::collection::vec((0..7, any::<usize>(), prop_oneof![0..5_usize, 249..254_usize]), 0..2_000),
+            steps in prop::collection::vec((0..7, any::<usize>(), prop_oneof![0..5_usize, 249..254_usize, 480..520_usize, 16_379..16_383_usize]), 0..2_000),
             first_counter in prop_oneof![Just(0), Just(PACKED_COUNTER_MAX - 300)],
         ) {
             let (mut slots, mut model) = (Slots::default(), Vec::<OwnedEntry>::new());
