@@ -89,6 +89,8 @@ _docs:
 _lint-python: _python-client
     {{ in_python }} cd client/python && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy
     {{ in_python }} cd .ci/checks && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy-checks
+    {{ in_python }} cd integration-tests/memory && ruff format --check && ruff check && \
+        mypy --cache-dir {{ python_tools }}/mypy-memory
     {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
     {{ in_python }} cd integration-tests/monitoring && ruff check \
         --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py
@@ -188,6 +190,11 @@ _container-faults SECONDS SEED *FLAGS:
     {{ build_as_for_tests }} --bin trandb-container-faults
     {{ target_dir }}/debug/trandb-container-faults {{ SECONDS }} {{ SEED }} {{ FLAGS }} \
         --output {{ target_dir }}/container-faults
+
+# Load the image in containers with a memory limit: no server may be killed (needs Docker, and 7 GiB of memory)
+[group('simulations and searches')]
+memory-test SEEDS="8" FIRST_SEED="0" *FLAGS: image
+    python3 -B integration-tests/memory --seeds "$1" --first-seed "$2" "${@:3}"
 
 # Builds the image `trandb:COMMIT`, unless it exists
 _release-image COMMIT: (_release-server COMMIT)
