@@ -18,9 +18,7 @@ COPY --from=empty --chown=65532:65532 /data /data
 # A number, since an empty file system has no /etc/passwd to look a name up in.
 USER 65532:65532
 ENV TRANDB_LISTEN=0.0.0.0:8080
-# Large values go back to the system when they are freed. By default glibc keeps them after the first
-# that was freed, in pieces that the next ones may not fit into: a container near its memory limit
-# was then ended by the kernel.
+# Large values go back to the system when they are freed. Otherwise that begins only near the memory ceiling.
 ENV GLIBC_TUNABLES=glibc.malloc.mmap_threshold=131072
 # Clients; the other nodes of a cluster.
 EXPOSE 8080 8081

@@ -223,6 +223,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'trandb_memory_used_bytes{job="trandb",instance="n1"}', values: '86x30'}
+      - {series: 'trandb_memory_used_bytes{job="trandb",instance="n2"}', values: '85x30'}
+      - {series: 'trandb_memory_ceiling_bytes{job="trandb",instance="n1"}', values: '100x30'}
+      - {series: 'trandb_memory_ceiling_bytes{job="trandb",instance="n2"}', values: '100x30'}
+    alert_rule_test:
+      - {alertname: TranDBMemoryNearCeiling, eval_time: 0m, exp_alerts: []}
+      - alertname: TranDBMemoryNearCeiling
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
+            exp_annotations:
+              summary: "n1 takes more than 85 % of its memory ceiling."
+              description: "`trandb doctor` shows what takes the memory. Reduce that use, or give the server more memory."
+
+  - interval: 1m
+    input_series:
       - {series: 'trandb_outcomes_bytes{job="trandb",instance="n1"}', values: '91x30'}
       - {series: 'trandb_outcomes_bytes{job="trandb",instance="n2"}', values: '90x30'}
       - {series: 'trandb_outcomes_max_bytes{job="trandb",instance="n1"}', values: '100x30'}

@@ -101,6 +101,14 @@ groups:
           summary: "The data of {{ $labels.instance }} exceeds 90 % of its memory limit."
           description: "Writes fail at the limit. Delete keys, or raise --memory-limit."
 
+      - alert: TranDBMemoryNearCeiling
+        expr: trandb_memory_used_bytes / trandb_memory_ceiling_bytes > 0.85
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} takes more than 85 % of its memory ceiling."
+          description: "`trandb doctor` shows what takes the memory. Reduce that use, or give the server more memory."
+
       - alert: TranDBOutcomesNearlyFull
         expr: trandb_outcomes_bytes / trandb_outcomes_max_bytes > 0.9
         for: 1m

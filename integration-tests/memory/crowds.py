@@ -44,6 +44,20 @@ def idle(phase: Phase, _: Dataset) -> None:
         phase.trial.sleep(phase.remaining())
 
 
+def use_pool(phase: Phase, _: Dataset) -> None:
+    """A pool of connections is opened first. Then all of them overwrite one value, which enlarges their buffers."""
+    value = b"p" * 60_000
+    with crowd(phase, phase.random.choice((400, 2000))) as clients:
+        for step in phase.steps(len(clients)):
+            clients[step].request("GET", "/keys/absent", also=["key_not_found"])
+        for group in phase.steps(len(clients) // 100):
+            for client in (members := clients[100 * group : 100 * (group + 1)]):
+                client.send("PUT", f"/keys/{LOOSE_PREFIX}pool", value)
+            for client in members:
+                client.receive(also=[MEMORY_FULL])
+        phase.trial.sleep(phase.remaining())
+
+
 def pipeline(phase: Phase, data: Dataset) -> None:
     """Each client asks for many large responses, and reads none."""
     with crowd(phase, phase.random.choice((50, 400))) as clients:

@@ -38,7 +38,8 @@ def read_many_keys(phase: Phase, data: Dataset) -> None:
                     client.request("GET", f"/values?{query}", also=also)
                 else:
                     body = json.dumps({"reads": [{"key": key} for key in keys]}).encode()
-                    client.request("POST", "/transactions", body, also)
+                    # The body itself may be too large near the ceiling.
+                    client.request("POST", "/transactions", body, [*also, MEMORY_FULL] if len(body) > 1 << 16 else also)
 
     phase.trial.run_together(*[read] * phase.random.choice((4, 16)))
 

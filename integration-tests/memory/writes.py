@@ -1,5 +1,7 @@
 """Phases that write and delete."""
 
+import json
+
 from client import MEMORY_FULL, Client, Reply
 from dataset import VALUE_SIZES, Dataset
 from series import OPERATIONS_MAX, Series, split_batches
@@ -93,3 +95,18 @@ def small_operations(phase: Phase, data: Dataset) -> None:
     """Runs transactions of 1,024 small writes."""
     writers = phase.random.choice((4, 32))
     _rewrite(phase, data.add_series(writers * OPERATIONS_MAX, 16, 10), 10, 1 << 20, writers)
+
+
+def read_and_write(phase: Phase, data: Dataset) -> None:
+    """Runs transactions that read ranges beside a write. Their responses cannot be refused after the commit."""
+
+    def write() -> None:
+        with Client(phase) as client:
+            for step in phase.steps(200):
+                series = data.choose(phase)
+                prefix = series.key(phase.random.randrange(series.count))[: len(series.prefix) + step % 8]
+                reads = [{"prefix": prefix, "limit": 1000}] * 3 if step % 4 == 0 else [{"prefix": prefix}]
+                body = json.dumps({"reads": reads, "writes": [{"op": "delete", "key": f"{LOOSE_PREFIX}job"}]})
+                client.request("POST", "/transactions", body.encode(), also=["transaction_too_large"])
+
+    phase.trial.run_together(*[write] * phase.random.choice((1, 8)))

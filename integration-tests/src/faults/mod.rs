@@ -18,6 +18,7 @@
 //! that always occur together would hide the failures that only some of them cause.
 
 pub mod lock_contention;
+pub mod memory_pressure;
 pub mod network;
 pub mod nodes;
 pub mod outage;

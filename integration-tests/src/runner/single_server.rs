@@ -32,6 +32,7 @@ use super::{
 };
 use crate::{
     faults::{
+        memory_pressure,
         network::{Backend, Upload},
         restarts::{Restarts, Stop},
         shards::{FaultInjector, FaultyShards, without_faults},
@@ -42,6 +43,9 @@ use crate::{
 
 /// The time between two checks of the budgets.
 const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The time from the start of a run in which the memory may be short.
+const PRESSURE_TIME: Duration = Duration::from_secs(3);
 
 /// Wraps the shards of each process: for stores with deliberate bugs.
 pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> BoxedShards;
@@ -221,12 +225,20 @@ impl Machine<'_> {
     fn start_process(&mut self) -> Process {
         let (scenario, mut tasks) = (self.scenario, JoinSet::new());
         let setup = &scenario.setup;
-        let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
+        let (started_at, tally) = (self.started_at, self.instrumentation.tally.clone());
+        let ceiling = memory_pressure::start(
+            scenario,
+            self.services,
+            move || started_at.elapsed() > PRESSURE_TIME,
+            move || tally.count(memory_pressure::CEILING_EXCEEDED),
+        );
+        let memory = Arc::new(MemoryBudget::under(ceiling, setup.memory_bytes_max));
         let layout = scenario.founding_layout();
         let local = match &scenario.restarts {
             None => LocalShards::new(layout, setup.epoch, Arc::clone(&memory)),
             Some(restarts) => self.load_shards(restarts, layout, &memory, &mut tasks),
         };
+        tasks.spawn(local.clone().run_shedding());
         let faults = FaultInjector::new(
             scenario.shard_faults.clone(),
             scenario.seed.rng("seam"),

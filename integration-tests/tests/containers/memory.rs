@@ -86,7 +86,7 @@ async fn write_until_full(
         let key = format!("{prefix}-{number}");
         let mut value = key.clone().into_bytes();
         value.resize(value_size, b'.');
-        let response = node.put(&format!("/keys/{key}"), value.clone()).await;
+        let response = put_in_turn(node, &key, &value).await;
         if response.status() == StatusCode::OK {
             stored.insert(key, value);
             continue;
@@ -103,6 +103,20 @@ async fn write_until_full(
         return stored;
     }
     panic!("{prefix}: more was stored than the container has memory");
+}
+
+/// Near its ceiling the server takes few large bodies at a time, and tells the others to try again.
+async fn put_in_turn(node: &Node, key: &str, value: &[u8]) -> reqwest::Response {
+    for _ in 0..1_000 {
+        let response = node.put(&format!("/keys/{key}"), value.to_vec()).await;
+        if response.status() != StatusCode::SERVICE_UNAVAILABLE {
+            return response;
+        }
+        let refused = problem(response, StatusCode::SERVICE_UNAVAILABLE).await;
+        assert_eq!(refused["reason"], "in_flight_full");
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    panic!("{key} never gets its turn");
 }
 
 async fn assert_alive(node: &Node) {

@@ -1,10 +1,8 @@
 //! The limit for bytes in flight, and their release.
 
-use std::time::Duration;
-
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
-use tokio::{task::JoinSet, time::timeout};
+use tokio::task::JoinSet;
 use trandb_engine::ListQuery;
 use trandb_http::results::Demand;
 use trandb_integration_tests::{
@@ -197,7 +195,7 @@ async fn watch_that_is_behind_advances_beside_slow_readers() {
     assert_eq!(text.matches(r#""key":"k""#).count(), 70);
 }
 
-/// Responses wait for the room in flight, so the results of 100 appends would pile up.
+/// The response to a write cannot be refused, so the results of 100 appends would pile up.
 #[tokio::test(start_paused = true)]
 async fn large_results_are_made_only_when_they_have_room() {
     let server = InProcessServer::new(&["--in-flight-limit", "8MiB"]);
@@ -208,16 +206,9 @@ async fn large_results_are_made_only_when_they_have_room() {
     for _ in 0..100 {
         waiting.spawn(server.start_request(&append));
     }
-    let mut refused = 0;
-    while let Ok(response) = timeout(Duration::from_mins(1), waiting.join_next()).await {
-        assert_eq!(
-            response.expect("some wait").expect("no panic").status(),
-            503
-        );
-        refused += 1;
-    }
-    // An append counts with its value, and with 4 MiB for the bodies in flight.
-    assert_eq!(refused, 99);
+    let unread = waiting.join_all().await;
+    let count = |status| unread.iter().filter(|it| it.status() == status).count();
+    assert_eq!((count(200), count(503)), (1, 99));
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,16 +220,18 @@ async fn rows_need_room_while_repeats_and_small_requests_go_on() {
     let put = Request::put("/keys/k", vec![b'v'; 4 << 20]);
     server.send_request(&put).await.assert_status(200);
     let _slow_readers = server.app.in_flight().force_acquire(9 << 20);
-    // Its result takes all the room of writes, and waits for the slow readers.
-    let mut append = Box::pin(server.start_request(&Request::post("/keys/k/append", "")));
-    assert!(timeout(Duration::from_secs(1), &mut append).await.is_err());
+    // Its response keeps the spare place of writes.
+    let _unread = server
+        .start_request(&Request::post("/keys/k/append", ""))
+        .await;
+    let listing = Request::get("/keys?prefix=p&limit=50");
+    server.send_request(&listing).await.assert_status(200);
     let (in_flight, database) = (server.app.in_flight(), server.app.database());
-    let listing = ListQuery::new("", 10_000);
-    let read = || in_flight.reserve_results(database, Some(Demand::of_listing(&listing)));
-    let _other_reads =
-        [read().await, read().await].map(|room| room.expect("reads have their own room"));
+    let (all, mut other_read) = (ListQuery::new("", 10_000), in_flight.empty_permit());
+    let admitted = in_flight.admit(&mut other_read, database, Some(Demand::of_listing(&all)));
+    admitted.await.expect("reads have their own spare place");
     for (request, status) in [
-        (Request::get("/keys?prefix=p&limit=50"), 503),
+        (listing, 503),
         (Request::get("/values?prefix=p&limit=50"), 503),
         (Request::delete("/keys?prefix=p"), 503),
         (Request::get("/keys?prefix=p&limit=5"), 200),

@@ -136,7 +136,7 @@ fn slow_readers_of_any_route_hold_about_the_limit_in_flight() {
 }
 
 #[test]
-fn response_to_a_write_waits_by_its_encoded_size() {
+fn response_to_a_write_counts_with_its_encoded_size() {
     let server = Server::new(&["--in-flight-limit", "8MiB"]);
     // JSON takes six bytes for each byte of these keys.
     let put = |number| json!({"op": "put", "key": format!("{}{number}", "\u{1}".repeat(1_000)), "text": ""});

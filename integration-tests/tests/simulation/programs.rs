@@ -14,7 +14,7 @@ use trandb_engine::{Command, Limit, Query, QueryReply, Reply, ShardId};
 use trandb_integration_tests::{
     campaign::{is_single_run, search},
     counts::Counts,
-    faults::restarts::Restarts,
+    faults::{memory_pressure::CEILING_EXCEEDED, restarts::Restarts},
     in_process::InProcessServer,
     programs::{
         FOREIGN_WRITE_REFUSED, Feature, PROMOTED, RESTORED, TARGET_RESTARTED, UNJUDGED,
@@ -217,6 +217,7 @@ fn assert_covers_everything(counts: &Counts) {
         "server stopped",
         "shard down",
         OUTCOMES_FULL,
+        CEILING_EXCEEDED,
     ];
     missing.extend(
         faults

@@ -16,6 +16,9 @@ use trandb_engine::{Limit, Limits};
 /// Maximum number of shards.
 pub const SHARDS_MAX: u16 = trandb_engine::Layout::COUNT_MAX;
 
+/// The memory of an empty replica, in bytes: the queues and tasks of its group. Without peers they take about 90 KiB.
+pub const REPLICA_BYTES: u64 = 128 * 1024;
+
 /// Maximum number of members.
 pub const MEMBERS_MAX: usize = 64;
 

@@ -44,6 +44,9 @@ pub struct HealthReport {
     /// Its transfers of leadership that have not lasted. Like the obstacles, they stand beside the report.
     #[serde(skip)]
     pub transfers: BTreeMap<GroupId, Transfer>,
+    /// The memory that is left below its ceiling, in bytes. It stands beside the report too, from version 13 on.
+    #[serde(skip)]
+    pub headroom: Option<u64>,
 }
 
 /// A node's attempts to hand a group to its preferred leader. [Version 13](trandb_database::protocol::CLUSTER_EPOCHS)
@@ -132,7 +135,7 @@ impl LedShard {
 /// Memory of a node's shards, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryUsage {
-    /// Memory that the shards may use.
+    /// Memory that the shards may use: the memory limit, or less if the ceiling leaves no room for it.
     pub limit: u64,
     /// Memory that they use, or that is reserved for shards on their way to the node. It exceeds the limit if leaders on other nodes admitted too many
     /// writes.

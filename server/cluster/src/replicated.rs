@@ -15,6 +15,7 @@ use trandb_common::{
     wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
 };
 use trandb_database::{
+    ceiling::Ceiling,
     cluster_admin::{AdminError, ClusterAdmin, ReplicaAge},
     memory::MemoryReport,
     protocol::ProtocolVersion,
@@ -216,6 +217,10 @@ impl Shards for ReplicatedShards {
 
     fn memory(&self) -> MemoryReport {
         self.node.memory_report()
+    }
+
+    fn ceiling(&self) -> Arc<Ceiling> {
+        Arc::clone(self.node.ceiling())
     }
 
     async fn stats(&self, id: ShardId, overdue: LogTime, _: Instant) -> Option<ShardStats> {

@@ -48,6 +48,11 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
     all.extend((!config.partition.is_empty()).then(|| ("partition", config.partition.join(","))));
     let peer_name = config.access.peer_tls_name.as_ref();
     all.extend(peer_name.map(|name| ("peer-tls-name", name.as_ref().to_owned())));
+    all.extend(
+        config
+            .memory_ceiling
+            .map(|size| ("memory-ceiling", size.to_string())),
+    );
     all.extend(config.threads.map(|count| ("threads", count.to_string())));
     all.extend(
         config

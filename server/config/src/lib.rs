@@ -27,12 +27,12 @@ use clap::{
     Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, error::ErrorKind,
     parser::ValueSource,
 };
-use trandb_cluster::limits::LOG_COMPACT_AT_BYTES;
+use trandb_cluster::limits::REPLICA_BYTES;
 use trandb_common::{
     Partitioning,
     limits::{LIST_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use trandb_database::shards::founding_layout;
+use trandb_database::{ceiling::Ceiling, shards::founding_layout};
 use trandb_engine::{Layout, Shard};
 use trandb_http::connection;
 use trandb_telemetry::{logging::LogFormat, system};
@@ -79,6 +79,9 @@ pub struct CommandLine {
     pub config: Config,
 }
 
+/// By default a server allows one connection for this much memory.
+const MEMORY_PER_CONNECTION: ByteSize = ByteSize::kib(128);
+
 /// The origin of the listen address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenSource {
@@ -113,7 +116,12 @@ impl CommandLine {
             Some(ValueSource::CommandLine) => ListenSource::Flag,
             _ => ListenSource::EnvOrDefault,
         };
-        let line = Self::from_arg_matches(&matches)?;
+        let mut line = Self::from_arg_matches(&matches)?;
+        if matches.value_source("connections_max") == Some(ValueSource::DefaultValue) {
+            let affordable = line.config.ceiling().total() / MEMORY_PER_CONNECTION.0;
+            let max = &mut line.config.connections_max;
+            *max = u32::try_from(affordable).unwrap_or(u32::MAX).clamp(1, *max);
+        }
         if let Err(error) = Partitioning::new(&line.config.partition) {
             return Err(
                 Self::command().error(ErrorKind::ValueValidation, format!("--partition: {error}"))
@@ -177,9 +185,6 @@ pub struct Config {
 
     /// Memory for keys and values, at least 5MiB. Give a size (512MiB), or a percentage (75%) of the memory of the
     /// control group or machine. Writes beyond the limit fail with status 507
-    ///
-    /// In a cluster, a limit that is given as a percentage is reduced by 16MiB per shard, for the Raft logs. The
-    /// reduction is at most a quarter of the limit.
     #[arg(
         long,
         env = "TRANDB_MEMORY_LIMIT",
@@ -187,6 +192,12 @@ pub struct Config {
         default_value = "75%"
     )]
     pub memory_limit: MemoryLimit,
+
+    /// Memory for the whole process, at least 32MiB. Near the ceiling the server frees what it can do without, and then
+    /// refuses large requests, new connections and new data. A percentage in --memory-limit follows this flag
+    /// [default: the memory of the control group or machine, less a sixteenth and at least 20MiB]
+    #[arg(long, env = "TRANDB_MEMORY_CEILING", value_name = "SIZE", value_parser = ceiling_size)]
+    pub memory_ceiling: Option<ByteSize>,
 
     /// Memory for the bodies of requests and responses in progress, at least 7MiB. Requests beyond the limit fail with
     /// status 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
@@ -202,8 +213,8 @@ pub struct Config {
         value_parser = host_name)]
     pub allowed_hosts: Vec<String>,
 
-    /// Maximum number of concurrent connections. The limit of open files may lower this number. On further connections,
-    /// all requests except health checks fail with status 503
+    /// Maximum number of concurrent connections. The default is lower with less than 512MiB of memory. The limit of open
+    /// files may lower this number too. On further connections, all requests except health checks fail with status 503
     #[arg(long, env = "TRANDB_CONNECTIONS_MAX", value_name = "NUMBER", default_value = "4096",
         value_parser = clap::value_parser!(u32).range(1..))]
     pub connections_max: u32,
@@ -274,10 +285,6 @@ pub struct Config {
 /// The default number of shards of a single server, chosen by measurement: see
 /// `docs/reference/performance.md`.
 pub const SHARDS_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("not 0");
-
-/// The minimum number of Raft logs for which a node without `--shards` reserves memory. The node may join a cluster
-/// with more shards than its own default.
-const RESERVED_LOGS_MIN: NonZeroU16 = NonZeroU16::new(4).expect("not 0");
 
 impl Config {
     /// Returns the number of shards of a new database.
@@ -391,12 +398,48 @@ impl Config {
     pub fn byte_limits(&self) -> anyhow::Result<ByteLimits> {
         match self.memory_limit {
             MemoryLimit::Bytes(_) => self.byte_limits_for(0),
-            MemoryLimit::Percent(_) => self.byte_limits_for(system::total_memory()?),
+            MemoryLimit::Percent(_) => {
+                self.byte_limits_for(self.ceiling_for(system::total_memory()?).total())
+            }
         }
     }
 
+    /// Returns the memory ceiling on this machine.
+    pub fn ceiling(&self) -> Ceiling {
+        self.ceiling_for(system::total_memory().unwrap_or(u64::MAX / 2))
+    }
+
+    fn ceiling_for(&self, total: u64) -> Ceiling {
+        let usual = Ceiling::within(total);
+        match self.memory_ceiling {
+            Some(ByteSize(bytes)) if bytes < usual.bytes() => Ceiling::at(bytes),
+            _ => usual,
+        }
+    }
+
+    /// Returns a warning if the stored data cannot reach its limit below the ceiling.
+    pub fn memory_warning(&self, limits: ByteLimits, ceiling: &Ceiling) -> Option<String> {
+        let replicas = if self.cluster.is_empty() {
+            0
+        } else {
+            self.shards().get()
+        };
+        let room = ceiling
+            .bytes()
+            .saturating_sub(u64::from(replicas) * REPLICA_BYTES);
+        (limits.memory_limit > room).then(|| {
+            format!(
+                "the memory ceiling of {} leaves less than {} for stored data, so writes fail before the memory limit \
+                 of {}: give the server more memory, or lower --memory-limit",
+                ByteSize(ceiling.bytes()),
+                ByteSize(room),
+                ByteSize(limits.memory_limit),
+            )
+        })
+    }
+
     fn byte_limits_for(&self, total: u64) -> anyhow::Result<ByteLimits> {
-        let memory_limit = self.memory_limit.bytes_of(total) - self.log_reserve(total);
+        let memory_limit = self.memory_limit.bytes_of(total);
         anyhow::ensure!(
             memory_limit >= MEMORY_LIMIT_MIN.0,
             "--memory-limit {} comes to {memory_limit} bytes, too little for the \
@@ -415,19 +458,17 @@ impl Config {
             in_flight_limit,
         })
     }
+}
 
-    /// Returns the memory that a percentage reserves for the Raft logs of the shards. A limit in
-    /// bytes is taken literally.
-    fn log_reserve(&self, total: u64) -> u64 {
-        match self.memory_limit {
-            MemoryLimit::Percent(_) if !self.cluster.is_empty() => {
-                let shards = self.shards.unwrap_or(self.shards().max(RESERVED_LOGS_MIN));
-                let logs = u64::from(shards.get()) * LOG_COMPACT_AT_BYTES as u64;
-                logs.min(self.memory_limit.bytes_of(total) / 4)
-            }
-            _ => 0,
-        }
+/// The smallest memory ceiling: below it the largest value could never be stored.
+const MEMORY_CEILING_MIN: ByteSize = ByteSize::mib(32);
+
+fn ceiling_size(text: &str) -> Result<ByteSize, String> {
+    let bytes = size(text)?;
+    if bytes < MEMORY_CEILING_MIN {
+        return Err("the ceiling must be at least 32MiB".into());
     }
+    Ok(bytes)
 }
 
 /// Replaces the library's message, which describes its parser.
@@ -555,16 +596,27 @@ mod tests {
         }
     }
 
-    /// A percentage excludes the usual size of the logs. A limit in bytes does not.
     #[test]
-    fn percentage_reserves_memory_for_raft_logs() {
-        let member = ["--join", "n1:8081"];
-        let sizes = |more: &[&str]| limits_of(&[&member, more].concat()).expect("large enough");
-        assert_eq!(sizes(&[]).memory_limit, (750 - 4 * 16) << 20);
-        assert_eq!(sizes(&["--shards", "2"]).memory_limit, (750 - 2 * 16) << 20);
-        let most = sizes(&["--shards", "64", "--memory-limit", "80%"]);
-        assert_eq!(most.memory_limit, 600 << 20);
-        assert_eq!(sizes(&["--memory-limit", "64MiB"]).memory_limit, 64 << 20);
+    fn ceiling_follows_the_memory_and_warns_of_a_limit_beyond_it() {
+        for (flags, mebibytes, warns) in [
+            ("", 480, false),
+            ("--memory-ceiling=1GiB", 480, false),
+            ("--memory-ceiling=300MiB", 300, false),
+            ("--memory-ceiling=300MiB --memory-limit=301MiB", 300, true),
+            ("--memory-limit=100%", 480, true),
+            ("--join=n1:8081 --shards=64", 480, false),
+            ("--join=n1:8081 --shards=1024", 480, true),
+        ] {
+            let config = parse(&flags.split_whitespace().collect::<Vec<_>>()).expect(flags);
+            let ceiling = config.ceiling_for(512 << 20);
+            let limits = config.byte_limits_for(ceiling.total()).expect(flags);
+            let warning = config.memory_warning(limits, &ceiling);
+            assert_eq!(
+                (ceiling.bytes() >> 20, warning.is_some()),
+                (mebibytes, warns),
+                "{flags}"
+            );
+        }
     }
 
     /// On a machine with 1,000 MiB.
@@ -612,6 +664,7 @@ mod tests {
             &["--memory-limit", "0%"][..],
             &["--memory-limit", "101%"],
             &["--memory-limit", "much"],
+            &["--memory-ceiling", "31MiB"],
             &["--shards", "0"],
             &["--shards", "70000"],
             &["--listen", "localhost"],

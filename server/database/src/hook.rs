@@ -9,6 +9,7 @@ use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Repl
 use trandb_storage::JournalStats;
 
 use crate::{
+    ceiling::Ceiling,
     cluster_admin::ClusterAdmin,
     memory::MemoryReport,
     shards::{ShardError, ShardStats, Shards},
@@ -210,6 +211,10 @@ impl<S: Shards, H: Hook<S>> Shards for Hooked<S, H> {
 
     fn memory(&self) -> MemoryReport {
         self.inner.memory()
+    }
+
+    fn ceiling(&self) -> Arc<Ceiling> {
+        self.inner.ceiling()
     }
 
     fn stats(

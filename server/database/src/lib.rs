@@ -13,10 +13,11 @@
 //!       trandb-cluster      one Raft group per shard
 //! ```
 //!
-//! [`clock`], [`task`], [`sync`], [`protocol`], [`log_space`] and [`memory`] also serve both kinds of
+//! [`clock`], [`task`], [`sync`], [`protocol`], [`log_space`], [`memory`] and [`ceiling`] also serve both kinds of
 //! shards. The tests that need shards are in `trandb-local`.
 
 pub mod backup;
+pub mod ceiling;
 pub mod clock;
 pub mod cluster_admin;
 mod commit_barrier;

@@ -14,8 +14,8 @@
 //! Outcomes and old values are *pools*. A busy shard may fill a pool alone. Every other shard still gets an equal share
 //! of it, so one shard cannot stop the others. The node thus holds less than twice a pool, however many shards it has.
 //!
-//! The sizes are the engine's estimates. The limit is lower than the machine's memory, because the allocator,
-//! connections and bodies in flight need memory too.
+//! The sizes are the engine's estimates. The [ceiling](crate::ceiling) bounds the sum of these budgets and of all other
+//! memory. Near the ceiling the budgets shrink.
 
 use std::{
     num::NonZeroU16,
@@ -28,7 +28,10 @@ use std::{
 use trandb_common::limits::{OUTCOME_RESERVE_BYTES, TRANSACTION_BYTES_MAX};
 use trandb_engine::{MemoryUse, NodeRoom, RetainedRoom, Shard, ShortLivedRoom};
 
-use crate::sync::AtomicU64;
+use crate::{
+    ceiling::{Ceiling, Pressure},
+    sync::AtomicU64,
+};
 
 /// The fraction of the memory limit that is the pool for outcomes.
 pub(crate) const OUTCOME_DIVISOR: u64 = 8;
@@ -61,6 +64,7 @@ const MIB: u64 = 1024 * 1024;
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: u64,
+    ceiling: Arc<Ceiling>,
     stored: AtomicU64,
     // No schedule of shuttle depends on the other counts.
     outcomes: atomic::AtomicU64,
@@ -83,9 +87,28 @@ pub struct MemoryReport {
     pub catch_up: u64,
     /// The memory limit.
     pub limit: u64,
+    /// The part of the limit for which the ceiling leaves no room.
+    pub shortfall: u64,
+    /// How near the process is to its ceiling.
+    pub pressure: Pressure,
 }
 
 impl MemoryReport {
+    /// The limit that the ceiling leaves for stored data.
+    pub fn effective_limit(&self) -> u64 {
+        self.limit - self.shortfall
+    }
+
+    /// Whether writes that add data are refused.
+    pub(crate) fn is_full(&self) -> bool {
+        self.used.stored >= self.effective_limit()
+    }
+
+    /// Whether the ceiling forbids further records, whatever their budgets.
+    fn is_overfull(&self) -> bool {
+        self.pressure >= Pressure::Overfull
+    }
+
     /// The pool for outcomes.
     pub fn outcomes_max(&self) -> u64 {
         self.limit / OUTCOME_DIVISOR
@@ -98,13 +121,13 @@ impl MemoryReport {
 
     /// Whether the shards that have their share refuse further outcomes.
     pub fn has_full_outcomes(&self) -> bool {
-        self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max()
+        self.is_overfull() || (self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max())
     }
 
     /// Whether transactions are being refused, and the records of finalized attempts have used up their reserve.
     pub(crate) fn is_short_of_room(&self) -> bool {
-        self.used.finalized >= self.short_lived_reserve()
-            && (self.used.stored >= self.limit || self.has_full_outcomes())
+        (self.used.finalized >= self.short_lived_reserve() || self.is_overfull())
+            && (self.is_full() || self.has_full_outcomes())
     }
 
     fn short_lived_reserve(&self) -> u64 {
@@ -118,25 +141,27 @@ impl MemoryReport {
 
     /// Whether another snapshot fits.
     pub fn has_room_for_a_snapshot(&self) -> bool {
-        self.used.views < self.views_max()
+        self.used.views < self.views_max() && !self.is_overfull()
     }
 
     /// Whether the aborts by id stay below their budget with `bytes` more, in a database of `shards`.
     pub fn has_room_for_aborts(&self, bytes: u64, shards: NonZeroU16) -> bool {
         let reserve =
             ABORT_RESERVE_BYTES_MAX.min(ABORT_RESERVE_BYTES_PER_SHARD * u64::from(shards.get()));
-        self.used.aborts + bytes < self.outcomes_max() + reserve
+        self.used.aborts + bytes < self.outcomes_max() + reserve && !self.is_overfull()
     }
 
     /// The room of a shard that has `own` bytes of outcomes, in a database of `shards`.
     pub fn outcome_room(&self, own: u64, shards: NonZeroU16) -> NodeRoom {
-        let is_full = self.used.stored >= self.limit;
+        let is_full = self.is_full();
         // Outcomes may exceed a full limit, so that deletes go on. The shares would double that excess.
         let fits = |pool: u64| {
             self.used.outcomes < pool || (!is_full && own < pool / u64::from(shards.get()))
         };
         let pool = self.outcomes_max();
-        let retained = if fits(pool / 2) {
+        let retained = if self.is_overfull() {
+            RetainedRoom::Nothing
+        } else if fits(pool / 2) {
             RetainedRoom::Results
         } else if fits(pool) {
             RetainedRoom::Outcomes
@@ -144,7 +169,7 @@ impl MemoryReport {
             RetainedRoom::Nothing
         };
         let reserve = self.short_lived_reserve();
-        let short_lived = if !is_full || self.used.short_lived < reserve {
+        let short_lived = if !self.is_overfull() && (!is_full || self.used.short_lived < reserve) {
             ShortLivedRoom::All
         } else if self.used.short_lived < 2 * reserve {
             ShortLivedRoom::Deletes
@@ -155,7 +180,8 @@ impl MemoryReport {
             retained,
             short_lived,
             aborts: self.has_room_for_aborts(0, shards),
-            large_changes: self.used.large_changes <= large_changes_max(self.limit),
+            large_changes: self.used.large_changes
+                <= self.pressure.shrink(large_changes_max(self.limit)),
         }
     }
 
@@ -165,6 +191,7 @@ impl MemoryReport {
             self.old_values_max(),
             self.used.old_values.saturating_sub(own),
         );
+        let pool = self.pressure.shrink(pool);
         pool.saturating_sub(elsewhere)
             .max(pool / u64::from(shards.get()))
             .min(SHARD_OLD_VALUE_BYTES_MAX)
@@ -185,10 +212,16 @@ fn adjust(count: &atomic::AtomicU64, before: u64, after: u64) {
 }
 
 impl MemoryBudget {
-    /// Creates a budget with nothing used. `limit` is in bytes.
+    /// Creates a budget with nothing used, and without a ceiling. `limit` is in bytes.
     pub fn new(limit: u64) -> Self {
+        Self::under(Arc::default(), limit)
+    }
+
+    /// Like [`new`](Self::new), under the ceiling of the process.
+    pub fn under(ceiling: Arc<Ceiling>, limit: u64) -> Self {
         Self {
             limit,
+            ceiling,
             stored: AtomicU64::new(0),
             outcomes: atomic::AtomicU64::default(),
             short_lived: atomic::AtomicU64::default(),
@@ -205,6 +238,17 @@ impl MemoryBudget {
     /// Returns the limit in bytes.
     pub fn limit(&self) -> u64 {
         self.limit
+    }
+
+    /// Returns the ceiling of the process.
+    pub fn ceiling(&self) -> &Arc<Ceiling> {
+        &self.ceiling
+    }
+
+    /// Returns the limit that the ceiling leaves for stored data, in bytes.
+    pub fn effective_limit(&self) -> u64 {
+        let held = self.used() + self.catch_up.load(Ordering::Relaxed);
+        self.limit.min(held + self.ceiling.headroom())
     }
 
     /// Returns the bytes that count against the limit.
@@ -228,10 +272,15 @@ impl MemoryBudget {
             change_log: load(&self.change_logs),
             large_changes: load(&self.large_changes),
         };
+        let catch_up = load(&self.catch_up);
         MemoryReport {
             used,
-            catch_up: load(&self.catch_up),
+            catch_up,
             limit: self.limit,
+            shortfall: self
+                .limit
+                .saturating_sub(used.stored + catch_up + self.ceiling.headroom()),
+            pressure: self.ceiling.pressure(),
         }
     }
 
@@ -241,12 +290,12 @@ impl MemoryBudget {
         self.used() + change_logs.min(Shard::SNAPSHOT_CHANGE_BYTES_MAX)
     }
 
-    /// Returns whether `growth` more bytes fit.
+    /// Returns whether `growth` more bytes fit below the limit and the ceiling.
     ///
     /// The check and [`record`](Self::record) are separate steps. Concurrent commands in different
     /// shards may together exceed the limit, by at most one value each.
     pub fn has_room(&self, growth: u64) -> bool {
-        self.used().saturating_add(growth) <= self.limit
+        self.used().saturating_add(growth) <= self.limit && growth <= self.ceiling.headroom()
     }
 
     /// Returns the room for the records of the next command of `shard`, which is one of `shards`.
@@ -268,16 +317,19 @@ impl MemoryBudget {
             shard.limit_old_values(self.report().old_value_room(before.old_values, shards));
         }
         let changed = change(shard);
+        let (pressure, shards) = (self.ceiling.pressure(), u64::from(shards.get()));
         // The shard's own budget follows the memory limit of the cluster's founder, which may be greater.
         if before.change_log > 0 {
             let all = (self.limit / CHANGE_LOG_DIVISOR).max(Shard::SNAPSHOT_CHANGE_BYTES_MAX);
-            shard.limit_change_log(all / u64::from(shards.get()));
+            shard.limit_change_log(all / shards);
         }
         // Deletes are never refused, and their old values may take more than the entries did.
         if self.used()
             > self
                 .limit
                 .saturating_add(self.limit / 4 + BACKUP_RESERVE_BYTES)
+            || (pressure >= Pressure::Refusing
+                && shard.snapshot_bytes() > self.ceiling.step() / shards)
         {
             shard.drop_values_of_backup();
         }
@@ -325,9 +377,10 @@ impl CatchUpCharge {
         self.bytes = bytes;
     }
 
-    /// Returns whether the free memory has room for the shard.
+    /// Returns whether the shard fits below the limit, and has not reached the ceiling.
     pub fn fits(&self) -> bool {
-        self.budget.has_room(self.bytes)
+        let budget = &self.budget;
+        budget.used() + self.bytes <= budget.limit && budget.ceiling.headroom() > 0
     }
 }
 
@@ -347,8 +400,8 @@ mod tests {
     fn node(used: MemoryUse) -> MemoryReport {
         MemoryReport {
             used,
-            catch_up: 0,
             limit: 256 * MIB,
+            ..MemoryReport::default()
         }
     }
 

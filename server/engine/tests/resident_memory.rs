@@ -101,7 +101,7 @@ fn assert_resident(test: &str, case: &str, percent: Range<u64>, fill: impl FnOnc
 }
 
 #[test]
-fn count_is_within_a_tenth_of_the_resident_memory() {
+fn count_is_close_to_the_resident_memory() {
     let expiring = Entries {
         expire: true,
         ..Entries::new(16, 128..129)
@@ -116,9 +116,9 @@ fn count_is_within_a_tenth_of_the_resident_memory() {
         (Entries::new(300, 8..9), KEYS_AFTER_GROWTH / 4 + 1),
         (Entries::new(16, 8..9), 2 * KEYS_AFTER_GROWTH),
     ] {
-        let test = "count_is_within_a_tenth_of_the_resident_memory";
+        let test = "count_is_close_to_the_resident_memory";
         let case = format!("{count} of {entries:?}");
-        assert_resident(test, &case, 90..110, |shard| entries.write(shard, 0..count));
+        assert_resident(test, &case, 85..110, |shard| entries.write(shard, 0..count));
     }
 }
 

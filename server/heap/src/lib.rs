@@ -1,26 +1,33 @@
-//! Returns freed memory to the system when a server outgrows its memory limit.
+//! Measures the memory of the process, and returns freed memory to the system. Both work only on Linux.
 //!
 //! glibc has an arena for each thread, and keeps freed memory in the arena that it came from. One thread loads a
 //! replica, and others overwrite its values, or the other way round. The process then holds its data twice.
 //!
-//! A *trim* releases the free pages of all arenas. It locks each arena meanwhile, so a process within its limit is never
-//! trimmed.
+//! A *trim* releases the free pages of all arenas. It locks each arena meanwhile, so a process with room to spare is
+//! never trimmed.
 
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-mod glibc;
+mod allocator;
+mod cgroup;
+mod monitor;
 
-/// Starts a thread that trims the heap whenever the process grows beyond `memory_limit` bytes. Does nothing without
-/// glibc.
+pub use monitor::Marks;
+
+/// Returns the lowest memory limit of this process's control group and its ancestors, in bytes.
+pub fn group_limit() -> Option<u64> {
+    cgroup::limited_groups()
+        .iter()
+        .map(cgroup::Group::limit)
+        .min()
+}
+
+/// Starts a thread that passes the memory in use to `record`, and trims the heap. The thread measures more often near
+/// the ceiling.
 ///
 /// # Errors
 ///
 /// Fails if the thread cannot be started.
-pub fn trim_beyond(memory_limit: u64) -> std::io::Result<()> {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    std::thread::Builder::new()
-        .name("heap".into())
-        .spawn(move || glibc::Trimmer::new(memory_limit).run())?;
-    #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-    let _ = memory_limit;
-    Ok(())
+pub fn monitor(marks: Marks, record: impl Fn(u64) + Send + 'static) -> std::io::Result<()> {
+    let monitor = monitor::Monitor::new(marks, cgroup::limited_groups());
+    let thread = std::thread::Builder::new().name("heap".into());
+    thread.spawn(move || monitor.run(&record)).map(drop)
 }

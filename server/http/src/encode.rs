@@ -29,57 +29,36 @@ pub fn encode_response(
     buffered_response(format, bytes, permit)
 }
 
-/// Serializes the response to a write. A large response waits for [its turn](InFlightBytes::in_turn). `bytes_min` is a
-/// lower bound of its size. Small rows and escapes can make it ten times as large, so the serialized size is checked
-/// too.
+/// Serializes the response to a write, whose result has at least `bytes_min`.
 pub async fn encode_write_response<T: Serialize>(
-    in_flight: &Arc<InFlightBytes>,
+    in_flight: &InFlightBytes,
+    mut permit: Permit,
     format: Format,
     bytes_min: u64,
     make_body: impl FnOnce() -> T,
 ) -> Response<ResponseBody> {
-    if bytes_min > SMALL_RESPONSE_BYTES {
-        let encode = || encode_response(in_flight, format, &make_body());
-        return in_flight.in_turn(bytes_min, encode).await;
-    }
-    let body = make_body();
-    let bytes = serialize(format, &body);
-    let size = bytes.len() as u64;
-    if size <= SMALL_RESPONSE_BYTES || in_flight.has_room(bytes.len()) {
-        in_flight.results().record(bytes_min);
-        return buffered_response(format, bytes, in_flight.force_acquire(size));
-    }
-    // Free the bytes during the wait, since no budget counts them.
-    drop(bytes);
-    in_flight
-        .in_turn(size, move || encode_response(in_flight, format, &body))
-        .await
+    let bytes = in_flight
+        .in_turn(bytes_min, || serialize(format, &make_body()))
+        .await;
+    permit.resize_for_write(bytes.len() as u64);
+    buffered_response(format, bytes, permit)
 }
 
-/// Refuses a read before its response is built, if there is no room for `bytes_min`, the response's minimum size.
-pub fn check_room_for_read(
-    in_flight: &Arc<InFlightBytes>,
-    bytes_min: u64,
-) -> Result<(), Rejection> {
-    if in_flight.used() <= in_flight.limit() / 2
-        || in_flight.try_acquire_any_size(bytes_min).is_some()
-    {
-        return Ok(());
-    }
-    in_flight.results().record(bytes_min);
-    Err(upload::overloaded())
-}
-
-/// Serializes the response to a read, if the limit of bytes in flight has room for it.
-pub fn encode_read_response(
-    in_flight: &Arc<InFlightBytes>,
+/// Serializes the response to a read, if the limit of bytes in flight has room for it. A result of `bytes_min` that does
+/// not fit is refused before its response is built.
+pub fn encode_read_response<T: Serialize>(
+    mut permit: Permit,
     format: Format,
-    body: &impl Serialize,
+    bytes_min: u64,
+    make_body: impl FnOnce() -> T,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let bytes = serialize(format, body);
-    in_flight.results().record(bytes.len() as u64);
-    let permit = in_flight.try_acquire_any_size(bytes.len() as u64);
-    let permit = permit.ok_or_else(upload::overloaded)?;
+    if bytes_min > SMALL_RESPONSE_BYTES && !permit.resize_for_result(bytes_min) {
+        return Err(upload::overloaded());
+    }
+    let bytes = serialize(format, &make_body());
+    if !permit.resize_for_read(bytes.len() as u64) {
+        return Err(upload::overloaded());
+    }
     Ok(buffered_response(format, bytes, permit))
 }
 

@@ -54,8 +54,8 @@ impl From<database::Error> for Rejection {
             database::Error::MemoryFull { limit, used } => {
                 let mut problem = Problem::new(
                     ErrorCode::MemoryFull,
-                    "The stored data has reached the memory limit. This request changed nothing. Reads and \
-                     deletes still work. Delete keys, or raise the server's memory limit.",
+                    "The stored data has reached the memory limit, or the server its memory ceiling. This request changed \
+                     nothing. Reads and deletes still work. Delete keys, or give the server more memory and a higher limit.",
                 );
                 (problem.limit, problem.actual) = (Some(limit), Some(used));
                 problem.into()
@@ -269,7 +269,7 @@ impl From<transactions::Error> for Rejection {
             ),
             transactions::Error::Overloaded => Self::new(
                 ErrorCode::Overloaded,
-                "The server's budget for outcomes is full. This request changed nothing. \
+                "The server's budget for outcomes is full, or it is beyond its memory ceiling. This request changed nothing. \
                  Try again later. Outcomes with an id are kept for ten minutes: acknowledge them. Those without one take \
                  free memory for some seconds: delete keys. Or give the server more memory.",
             )

@@ -1,9 +1,9 @@
-//! The memory budget for large results, from their computation until their responses count as in flight.
+//! Estimates of the size of results.
 //!
 //! The size of the result of an append or a transaction is known only after the request has run, when it is too late to
-//! refuse it. A read holds its result while it waits for the disk. So a request reserves an estimate first: the sizes
-//! of its values in this process, and a guess for each row of its pages. For pages, and for keys that the process
-//! lacks, the estimate is at least the largest recent result.
+//! refuse it. A read holds its result while it waits for the disk. So a request is [admitted](crate::in_flight) with an
+//! estimate: the sizes of its values in this process, and a guess for each row of its pages. For pages, and for keys
+//! that the process lacks, the estimate is at least the largest recent result.
 //!
 //! Each append makes a copy of its whole value, which may grow before the append is applied. So its estimate includes
 //! all bodies in flight. For writes that come through other nodes, only a few appends to a key run at a time.
@@ -14,33 +14,25 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
-use futures_util::future::try_join_all;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit},
-    time::timeout,
-};
+use futures_util::future::{join_all, try_join_all};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trandb_common::{
     Key, Update,
-    limits::{KEY_BYTES_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+    limits::{KEY_BYTES_MAX, LOCK_WAIT_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
+    predicate::Predicates,
 };
 use trandb_database::{
     Database, Shards,
     shards::ShardQueries as _,
     shared_by_key::{Shared, SharedByKey},
+    sync::Instant,
 };
-use trandb_engine::{ListQuery, Mutation, ValidTransaction};
+use trandb_engine::{ListQuery, LogTime, Mutation, Query, QueryReply, ValidTransaction};
 
 /// The largest result or response that never waits for room, in bytes. Its connection has a buffer of that size anyway.
-pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
-
-/// The longest wait for room.
-const WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// The unit of a reservation, in bytes.
-const UNIT_BYTES: u64 = 1024;
+pub const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// The guess for a row, in bytes. It covers the longest key.
 const ROW_BYTES: usize = KEY_BYTES_MAX + 128;
@@ -51,23 +43,19 @@ const SPARE_ROWS: usize = 16;
 /// Each small result lowers the recorded size of the largest recent result by that size divided by this number.
 const DECAY_DIVISOR: u64 = 16;
 
-/// In a cluster, a write whose result has an unknown size reserves at least the budget divided by this number. That
-/// minimum is capped at the maximum size of a value.
+/// A write whose result has an unknown size expects at least the room for estimates divided by this number. That minimum
+/// is capped at the maximum size of a value.
 const UNKNOWN_WRITES: u64 = 32;
 
 /// The maximum number of concurrent appends to one key.
 const APPENDS_PER_KEY: usize = 16;
 
-/// The memory budgets for the results of writes and of reads.
+/// The basis of the estimates.
 #[derive(Debug)]
-pub struct PendingResults {
-    /// The budget for writes, whose responses cannot be refused. A write keeps its reservation while it waits for slow
-    /// readers.
-    of_writes: Semaphore,
-    /// The budget for reads, which never wait for a client.
-    of_reads: Semaphore,
-    /// The size of each budget, in units of `UNIT_BYTES`.
-    units: u32,
+pub(crate) struct Estimator {
+    /// The least estimate for a write whose result has an unknown size, in bytes. A burst of such writes is admitted
+    /// before the size of the first result is known.
+    unknown_write_bytes: u64,
     /// The largest recent result, in bytes.
     largest: AtomicU64,
     appends: SharedByKey<Key, Semaphore>,
@@ -78,17 +66,26 @@ pub struct PendingResults {
 pub enum NoRoom {
     /// The wait for room has timed out.
     Full,
+    /// The request alone does not fit below the memory ceiling.
+    Ceiling,
     /// Room is scarce, and the request would hold it while it waits for a shard that is down.
     ShardDown,
 }
 
-/// The room that a request holds until it has its response.
-#[derive(Debug)]
-pub struct Reservation<'a> {
-    /// `None` for a small result, which needs no reservation.
-    _room: Option<SemaphorePermit<'a>>,
-    _appends: Vec<(OwnedSemaphorePermit, Shared<'a, Key, Semaphore>)>,
+/// The size of the results of a request, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Estimate {
+    /// The most that is to be expected.
+    pub(crate) bytes: u64,
+    /// The same with at most one full page of guesses. One huge result must not stop all pages near the memory ceiling.
+    pub(crate) likely_bytes: u64,
+    /// The part that is known: the values of its keys.
+    pub(crate) known_bytes: u64,
 }
+
+/// The places of a request among the appends to its keys. It holds them while it runs.
+#[derive(Debug, Default)]
+pub struct AppendPlaces<'a>(Vec<(OwnedSemaphorePermit, Shared<'a, Key, Semaphore>)>);
 
 /// The parts of a request that make results.
 #[derive(Debug, Clone, Copy, Default)]
@@ -102,7 +99,7 @@ pub struct Demand<'a> {
     /// The prefix of its listing.
     prefix: &'a str,
     /// Whether the request has an effect, so that its response cannot be refused.
-    is_write: bool,
+    pub(crate) is_write: bool,
     /// The whole transaction, which may need further shards.
     body: Option<&'a ValidTransaction>,
 }
@@ -149,8 +146,40 @@ impl<'a> Demand<'a> {
         self.reads.iter().chain(self.appended_keys())
     }
 
+    /// An upper bound of the rows that its ranges return now, in bytes. Asks the shards for the ranges without a limit.
+    pub(crate) async fn range_bytes_max<S: Shards>(self, database: &Database<S>) -> u64 {
+        let Some((body, all)) = self.body.and_then(|body| Some((body, body.predicates()?))) else {
+            return 0;
+        };
+        let pages = all
+            .range_reads
+            .iter()
+            .filter(|read| read.limit.is_some())
+            .count();
+        let of_pages = (pages * VALUE_BYTES_MAX) as u64;
+        if pages == all.range_reads.len() {
+            return of_pages;
+        }
+        let mut reads = Predicates::default();
+        reads.range_reads.clone_from(&all.range_reads);
+        let query = Query::Measure {
+            keys: Vec::new(),
+            predicates: Arc::new(reads),
+            now: LogTime::default(),
+        };
+        let (shards, deadline) = (database.shards(), Instant::now() + LOCK_WAIT_MAX);
+        let asked = body.shards_of_ranges(shards.layout()).into_iter();
+        let parts = join_all(asked.map(|shard| shards.query(shard, &query, deadline))).await;
+        let bytes = |part| match part {
+            Ok(QueryReply::Measure(size)) => size.bytes,
+            // A shard that does not respond returns no rows either.
+            _ => 0,
+        };
+        of_pages + parts.into_iter().map(bytes).sum::<u64>()
+    }
+
     /// Whether a shard of the request does not respond.
-    async fn lacks_a_shard<S: Shards>(self, database: &Database<S>) -> bool {
+    pub(crate) async fn lacks_a_shard<S: Shards>(self, database: &Database<S>) -> bool {
         let shards = database.shards();
         if self.key_rows > 0 {
             return shards.probe_prefix(self.prefix).await.is_err();
@@ -168,54 +197,41 @@ impl<'a> Demand<'a> {
     }
 }
 
-impl PendingResults {
-    /// Creates room for `limit` bytes.
-    pub(crate) fn new(limit: u64) -> Self {
-        let units = u32::try_from(limit / UNIT_BYTES).unwrap_or(u32::MAX).max(1);
+impl Estimator {
+    /// `room` is the size of all estimates together, in bytes.
+    pub(crate) fn new(room: u64) -> Self {
         Self {
-            of_writes: Semaphore::new(units as usize),
-            of_reads: Semaphore::new(units as usize),
-            units,
+            unknown_write_bytes: (room / UNKNOWN_WRITES).min(VALUE_BYTES_MAX as u64),
             largest: AtomicU64::new(0),
             appends: SharedByKey::default(),
         }
     }
 
-    /// Waits for the room for the results of a request. `in_flight` returns the bytes of all bodies in flight.
-    pub(crate) async fn reserve<S: Shards>(
+    /// Waits for a place among the appends to each of the request's keys.
+    pub(crate) async fn take_places<S: Shards>(
         &self,
         database: &Database<S>,
         demand: Demand<'_>,
-        in_flight: impl Fn() -> u64,
-    ) -> Result<Reservation<'_>, NoRoom> {
-        let reservation = async {
-            let (mut appends, mut may_need_other_shards) = (Vec::new(), demand.body.is_some());
-            // Acquire the permits in key order to avoid deadlocks.
-            let keys: BTreeSet<_> = demand.appended_keys().collect();
-            for key in keys {
-                let places = self
-                    .appends
-                    .get(key.clone(), || Semaphore::new(APPENDS_PER_KEY));
-                // Half of a key's permits are kept for requests whose shards respond.
-                if may_need_other_shards && places.available_permits() <= APPENDS_PER_KEY / 2 {
-                    if Box::pin(demand.lacks_a_shard(database)).await {
-                        return Err(NoRoom::ShardDown);
-                    }
-                    may_need_other_shards = false;
+    ) -> Result<AppendPlaces<'_>, NoRoom> {
+        let (mut taken, mut may_need_other_shards) =
+            (AppendPlaces::default(), demand.body.is_some());
+        // Acquire the permits in key order to avoid deadlocks.
+        let keys: BTreeSet<_> = demand.appended_keys().collect();
+        for key in keys {
+            let places = self
+                .appends
+                .get(key.clone(), || Semaphore::new(APPENDS_PER_KEY));
+            // Half of a key's permits are kept for requests whose shards respond.
+            if may_need_other_shards && places.available_permits() <= APPENDS_PER_KEY / 2 {
+                if Box::pin(demand.lacks_a_shard(database)).await {
+                    return Err(NoRoom::ShardDown);
                 }
-                let place = Arc::clone(&places).acquire_owned().await;
-                appends.push((place.or(Err(NoRoom::Full))?, places));
+                may_need_other_shards = false;
             }
-            let growth = in_flight().min((appends.len() * VALUE_BYTES_MAX) as u64);
-            let bytes = self.estimate(database, demand) + growth;
-            Ok(Reservation {
-                _room: self.take_room(database, demand, bytes).await?,
-                _appends: appends,
-            })
-        };
-        timeout(WAIT_MAX, reservation)
-            .await
-            .unwrap_or(Err(NoRoom::Full))
+            let place = Arc::clone(&places).acquire_owned().await;
+            taken.0.push((place.or(Err(NoRoom::Full))?, places));
+        }
+        Ok(taken)
     }
 
     /// Records the size of a result.
@@ -230,7 +246,13 @@ impl PendingResults {
         }
     }
 
-    fn estimate<S: Shards>(&self, database: &Database<S>, demand: Demand<'_>) -> u64 {
+    /// Estimates the results of a request. `bodies` is the size of all bodies in flight.
+    pub(crate) fn estimate<S: Shards>(
+        &self,
+        database: &Database<S>,
+        demand: Demand<'_>,
+        bodies: u64,
+    ) -> Estimate {
         let (mut known, mut has_unknown) = (0, demand.value_rows > 0);
         for key in demand.keys() {
             match database.shards().value_bytes(database.shard_of(key), key) {
@@ -248,53 +270,24 @@ impl PendingResults {
         let spare_rows = demand.value_rows.min(SPARE_ROWS) * shards;
         let rows = 2 * (demand.value_rows + demand.key_rows) + spare_rows;
         let guess = known + (rows * ROW_BYTES).min(VALUE_BYTES_MAX) as u64;
-        if has_unknown {
-            guess.max(self.least_of_unknown(demand.is_write && database.shards().is_replicated()))
-        } else {
-            guess
-        }
-    }
-
-    /// The minimum estimate for a result of unknown size. A `forwarded_write` has a floor, because its result is a copy
-    /// that arrives too late to be refused. A burst of such writes is admitted before the size of the first result is
-    /// known.
-    fn least_of_unknown(&self, forwarded_write: bool) -> u64 {
-        let share = u64::from(self.units) * UNIT_BYTES / UNKNOWN_WRITES;
-        let floor = if forwarded_write {
-            share.min(VALUE_BYTES_MAX as u64)
-        } else {
-            0
+        // On a single server the size of a value is unknown only for a moment, while its shard is locked.
+        let is_unforeseeable = demand.value_rows > 0 || database.shards().is_replicated();
+        let least = match (has_unknown, demand.is_write && is_unforeseeable) {
+            (false, _) => 0,
+            (true, false) => self.largest.load(Ordering::Relaxed),
+            (true, true) => self
+                .largest
+                .load(Ordering::Relaxed)
+                .max(self.unknown_write_bytes),
         };
-        floor.max(self.largest.load(Ordering::Relaxed))
-    }
-
-    async fn take_room<S: Shards>(
-        &self,
-        database: &Database<S>,
-        demand: Demand<'_>,
-        bytes: u64,
-    ) -> Result<Option<SemaphorePermit<'_>>, NoRoom> {
-        if bytes <= SMALL_RESPONSE_BYTES {
-            return Ok(None);
+        let growth = bodies.min((demand.appended_keys().count() * VALUE_BYTES_MAX) as u64);
+        let bytes = guess.max(least) + growth;
+        let likely_bytes = bytes.min(known.max(VALUE_BYTES_MAX as u64));
+        Estimate {
+            bytes,
+            likely_bytes,
+            known_bytes: known,
         }
-        let units = u32::try_from(bytes / UNIT_BYTES)
-            .unwrap_or(u32::MAX)
-            .min(self.units);
-        let room = if demand.is_write {
-            &self.of_writes
-        } else {
-            &self.of_reads
-        };
-        // Half of the room is kept for requests whose shards respond.
-        let is_scarce = room.available_permits() < units as usize + self.units as usize / 2;
-        // Boxed because it is rare: its future would enlarge that of every reservation.
-        if is_scarce && Box::pin(demand.lacks_a_shard(database)).await {
-            return Err(NoRoom::ShardDown);
-        }
-        room.acquire_many(units)
-            .await
-            .map(Some)
-            .or(Err(NoRoom::Full))
     }
 }
 
@@ -306,121 +299,5 @@ fn appended_key(write: &Mutation) -> Option<&Key> {
             ..
         } => Some(key),
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::num::NonZeroU16;
-
-    use trandb_common::Value;
-    use trandb_database::{
-        hook::{Hook, Hooked},
-        shards::ShardError,
-        sync::Instant,
-        transactions::TransactionContext,
-    };
-    use trandb_engine::{Query, QueryReply, ShardId, TransactionOps};
-    use trandb_local::{LocalShards, MemoryBudget};
-
-    use super::*;
-
-    const MIB: u64 = 1 << 20;
-
-    /// Only the shard of the key `up` responds.
-    struct Outage;
-
-    impl Hook<LocalShards> for Outage {
-        async fn query(
-            &self,
-            inner: &Arc<LocalShards>,
-            shard: ShardId,
-            query: &Query,
-            deadline: Instant,
-        ) -> Result<QueryReply, ShardError> {
-            if shard != inner.layout().route(append("up").key()) {
-                return Err(ShardError::Unavailable);
-            }
-            inner.query(shard, query, deadline).await
-        }
-    }
-
-    fn append(key: &str) -> Mutation {
-        Mutation::Update {
-            key: Key::new(key).expect("legal"),
-            update: Update::Append(Value::default()),
-            ttl: None,
-        }
-    }
-
-    /// Reserves until a refusal, while `in_flight` bytes are in flight.
-    async fn exhaust<'a>(
-        results: &'a PendingResults,
-        demand: Option<Demand<'_>>,
-        in_flight: u64,
-    ) -> (Vec<Reservation<'a>>, NoRoom) {
-        let memory = Arc::new(MemoryBudget::new(MIB));
-        let shards = LocalShards::new(NonZeroU16::new(7).expect("not zero"), 1, memory);
-        let database = Database::new(Hooked::new(shards, Outage), TransactionContext::new(1, 0));
-        let mut held = Vec::new();
-        while held.len() < 100 {
-            match results
-                .reserve(&database, demand.expect("results"), || in_flight)
-                .await
-            {
-                Ok(reservation) => held.push(reservation),
-                Err(refusal) => return (held, refusal),
-            }
-        }
-        panic!("nothing is refused");
-    }
-
-    #[test]
-    fn first_forwarded_writes_already_take_room() {
-        for (limit, least) in [(16 * MIB, MIB / 2), (1024 * MIB, 4 * MIB)] {
-            let results = PendingResults::new(limit);
-            assert_eq!(
-                [false, true].map(|it| results.least_of_unknown(it)),
-                [0, least]
-            );
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn appends_count_with_the_growth_of_their_value() {
-        let results = PendingResults::new(16 * MIB);
-        let _of_another_key = exhaust(&results, Demand::of_write(&append("other")), 0).await;
-        for (in_flight, count) in [(0, APPENDS_PER_KEY), (2 * MIB, 8), (9 * MIB, 4)] {
-            let (held, refusal) =
-                exhaust(&results, Demand::of_write(&append("up")), in_flight).await;
-            assert_eq!((held.len(), refusal), (count, NoRoom::Full));
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn requests_to_a_shard_that_is_down_leave_half_of_the_room() {
-        let (results, down) = (PendingResults::new(16 * MIB), append("down"));
-        let up = append("up");
-        let delete = Mutation::Delete {
-            key: down.key().clone(),
-        };
-        let operations = TransactionOps {
-            writes: vec![up.clone(), delete],
-            ..TransactionOps::default()
-        };
-        let both = ValidTransaction::new(operations).expect("legal");
-        let listing = ListQuery::new("", 900);
-        let (reads, refusal) = exhaust(&results, Some(Demand::of_listing(&listing)), 0).await;
-        assert_eq!((reads.len(), refusal), (4, NoRoom::ShardDown));
-        for (demand, in_flight, half) in [
-            (Demand::of_write(&down), 2 * MIB, 4),
-            (Demand::of_transaction(&both, false), 2 * MIB, 4),
-            (Demand::of_transaction(&both, false), 0, APPENDS_PER_KEY / 2),
-        ] {
-            let (held, refusal) = exhaust(&results, demand, in_flight).await;
-            assert_eq!((held.len(), refusal), (half, NoRoom::ShardDown));
-            let (healthy, _) = exhaust(&results, Demand::of_write(&up), in_flight).await;
-            assert_eq!(healthy.len(), half);
-        }
     }
 }

@@ -274,7 +274,7 @@ pub async fn read_value(
     if content_length.is_some_and(|bytes| bytes > VALUE_BYTES_MAX as u64) {
         return Err(value_too_large(content_length));
     }
-    let mut permit = in_flight.try_acquire(0).ok_or_else(overloaded)?;
+    let mut permit = in_flight.empty_permit();
     let mut progress = ProgressDeadline::new(timeout);
 
     // A small body usually arrives in one chunk, together with its head.
@@ -327,7 +327,7 @@ pub async fn read_bytes(
     if content_length.is_some_and(|bytes| bytes > limit) {
         return Err(too_large(content_length));
     }
-    let mut permit = in_flight.try_acquire(0).ok_or_else(overloaded)?;
+    let mut permit = in_flight.empty_permit();
     let mut progress = ProgressDeadline::new(timeout);
     let mut bytes = Vec::new();
     while let Some(chunk) = next_chunk(body, &mut progress).await? {
@@ -341,19 +341,15 @@ pub async fn read_bytes(
 }
 
 fn reserve(permit: &mut Permit, chunk: &Bytes) -> Result<(), Rejection> {
-    if permit.try_grow(chunk.len() as u64) {
-        Ok(())
-    } else {
-        Err(overloaded())
-    }
+    Ok(permit.grow_upload(chunk.len() as u64)?)
 }
 
 /// Status 503 for a body that exceeds the limit of bytes in flight.
 pub fn overloaded() -> Rejection {
     Rejection::new(
         ErrorCode::Overloaded,
-        "The server has too many bytes in flight. This request changed nothing. Try again in a moment, or \
-         send fewer requests at a time.",
+        "The server has too many bytes in flight, or too little memory for this request. This request changed \
+         nothing. Try again in a moment, or send fewer and smaller requests.",
     )
     .with_reason(trandb_common::Reason::InFlightFull)
 }
@@ -362,6 +358,11 @@ impl From<NoRoom> for Rejection {
     fn from(reason: NoRoom) -> Self {
         match reason {
             NoRoom::Full => overloaded(),
+            NoRoom::Ceiling => Rejection::new(
+                ErrorCode::MemoryFull,
+                "The server is too near its memory ceiling for a request of this size. This request changed nothing. \
+                 Send smaller requests, delete keys, or give the server more memory.",
+            ),
             NoRoom::ShardDown => trandb_database::Error::ShardUnavailable.into(),
         }
     }

@@ -12,6 +12,7 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::Key;
 use trandb_database::{
+    ceiling::Ceiling,
     clock::Clock,
     memory::{MemoryBudget, MemoryReport},
     shards::{ShardError, ShardStats, Shards, outcome_bytes},
@@ -97,6 +98,19 @@ impl LocalShards {
             clock,
         };
         (shards, snapshots)
+    }
+
+    /// Shrinks the old values of idle shards too, whenever the memory gets short. Never returns.
+    pub async fn run_shedding(self) {
+        let mut shortages = self.memory.ceiling().shortages();
+        loop {
+            shortages.next().await;
+            for slot in &*self.slots {
+                let shard = &mut slot.state.write().await.shard;
+                self.memory
+                    .track(shard, self.count(), Shard::shed_old_values);
+            }
+        }
     }
 
     /// Closes the log. The shards stay locked: a request that is still running could change them, and
@@ -193,7 +207,7 @@ impl LocalShards {
             growth == 0 || self.memory.has_room(growth)
         };
         if !fits {
-            let (limit, used) = (self.memory.limit(), self.memory.used());
+            let (limit, used) = (self.memory.effective_limit(), self.memory.used());
             return Err(ShardError::MemoryFull { limit, used });
         }
         let log_end = shard.change_log_end();
@@ -426,6 +440,10 @@ impl Shards for LocalShards {
 
     fn memory(&self) -> MemoryReport {
         self.memory.report()
+    }
+
+    fn ceiling(&self) -> Arc<Ceiling> {
+        Arc::clone(self.memory.ceiling())
     }
 
     async fn stats(&self, id: ShardId, overdue: LogTime, deadline: Instant) -> Option<ShardStats> {

@@ -13,9 +13,10 @@ use trandb_engine::{Mutation, Reply, Tags, Ttl, VersionedValue};
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody, etag,
     headers::{self, Preconditions},
+    in_flight::Permit,
     query, rejected,
     rejection::{Rejection, with_receipt},
-    results::Demand,
+    results::{Demand, SMALL_RESPONSE_BYTES},
     single_write::{self, WriteOptions},
     staleness::{self, Staleness},
     upload::{self, IncomingBody},
@@ -197,7 +198,7 @@ async fn get_with_query<S: Shards>(
     Ok(staleness.mark(response.unwrap_or_else(Rejection::into_response)))
 }
 
-pub(super) fn read_response<S>(
+pub(super) fn read_response<S: Shards>(
     inner: &Inner<S>,
     key: &Key,
     found: Option<database::ValueWithTtl>,
@@ -214,7 +215,7 @@ pub(super) fn read_response<S>(
     Ok(response)
 }
 
-fn value_response<S>(
+fn value_response<S: Shards>(
     inner: &Inner<S>,
     key: &Key,
     found: Option<VersionedValue>,
@@ -251,10 +252,17 @@ fn value_response<S>(
     let body = if head_only {
         ResponseBody::empty()
     } else {
-        let permit = inner
-            .in_flight
-            .try_acquire(length as u64)
-            .ok_or_else(upload::overloaded)?;
+        let (mut permit, bytes) = (inner.in_flight.empty_permit(), length as u64);
+        // A value from another node is a copy. A single server shares its large values.
+        let is_copy = bytes > SMALL_RESPONSE_BYTES && inner.database.shards().is_replicated();
+        let fits = if is_copy {
+            permit.resize_for_result(bytes) && permit.resize_for_read(bytes)
+        } else {
+            permit.try_grow(bytes)
+        };
+        if !fits {
+            return Err(upload::overloaded());
+        }
         ResponseBody::value(value, permit)
     };
     let mut response = response_with_headers(&VALUE_HEADERS, version, body);
@@ -309,7 +317,14 @@ async fn put<S: Shards, B: RequestBody>(
     } else {
         Mutation::put
     };
-    write(&inner, options, preconditions, put(key, upload.value, ttl)).await
+    write(
+        &inner,
+        upload.permit,
+        options,
+        preconditions,
+        put(key, upload.value, ttl),
+    )
+    .await
 }
 
 #[utoipa::path(
@@ -333,12 +348,21 @@ async fn delete<S: Shards>(
     Target { key, preconditions }: Target,
     options: Option<Box<WriteOptions>>,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    write(&inner, options, preconditions, Mutation::Delete { key }).await
+    let permit = inner.in_flight.empty_permit();
+    write(
+        &inner,
+        permit,
+        options,
+        preconditions,
+        Mutation::Delete { key },
+    )
+    .await
 }
 
 /// Carries out any write of one key. The response has the new version, and the result of an update.
 pub(super) async fn write<S: Shards>(
     inner: &Inner<S>,
+    mut permit: Permit,
     options: Option<Box<WriteOptions>>,
     preconditions: Preconditions,
     mutation: Mutation,
@@ -354,9 +378,9 @@ pub(super) async fn write<S: Shards>(
     inner
         .in_flight
         .check_leaders(&inner.database, [mutation.key()].into_iter(), None)?;
-    let _room = inner
+    let _places = inner
         .in_flight
-        .reserve_results(&inner.database, Demand::of_write(&mutation))
+        .admit(&mut permit, &inner.database, Demand::of_write(&mutation))
         .await?;
     let reply = match single_write::write(&inner.database, options, preconditions, mutation).await {
         Ok(reply) => reply,
@@ -364,10 +388,7 @@ pub(super) async fn write<S: Shards>(
     };
     let response = match reply {
         Reply::Updated(VersionedValue { value, version }) => {
-            let (in_flight, bytes) = (&inner.in_flight, value.len() as u64);
-            let permit = in_flight
-                .in_turn(bytes, || in_flight.force_acquire(bytes))
-                .await;
+            permit.resize_for_write(value.len() as u64);
             response_with_headers(&VALUE_HEADERS, version, ResponseBody::value(value, permit))
         }
         // A repeated append, whose result is not retained.

@@ -2,15 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::{
-    Extension,
-    extract::State,
-    response::{IntoResponse as _, Response},
-};
-use http::{
-    header::{CACHE_CONTROL, CONTENT_TYPE},
-    request,
-};
+use axum::{Extension, extract::State, response::Response};
+use http::request;
 use serde::Serialize;
 use trandb_common::{
     SnapshotId,
@@ -19,14 +12,16 @@ use trandb_common::{
 use trandb_database::{self as database, Shards};
 use trandb_engine::ListQuery;
 use trandb_http::{
-    ResponseBody, headers,
+    commit_request::Format,
+    encode::encode_read_response,
+    headers,
+    in_flight::Permit,
     list_query::{ListRequest, parse_range},
     moment::Moment,
     query,
     rejection::Rejection,
     results::Demand,
     staleness::Staleness,
-    upload,
 };
 use trandb_security::{Principal, forbidden};
 use utoipa::IntoParams;
@@ -96,19 +91,24 @@ pub(super) async fn list<S: Shards>(
     default_prefix(&inner, moment.snapshot, &mut request.range.prefix).await?;
     let (listing, folders) = request.selection();
     let ranges = readable_ranges(&principal, &listing)?;
+    let mut permit = inner.in_flight.empty_permit();
     if let Some(page) = staleness.try_read(|stale| stale.list(&ranges, &folders, shown))? {
-        return Ok(staleness.mark(json_response(&inner, &page)?));
+        return Ok(staleness.mark(json_response(permit, &page)?));
     }
-    let _room = inner
+    inner
         .in_flight
-        .reserve_results(&inner.database, Some(Demand::of_listing(&listing)))
+        .admit(
+            &mut permit,
+            &inner.database,
+            Some(Demand::of_listing(&listing)),
+        )
         .await?;
     let read = |snapshot| inner.database.list_in(snapshot, &ranges, &folders, shown);
     let (mut page, consistent) = moment
         .read(&inner.database, &listing, read, |page| page.next.clone())
         .await?;
     page.consistent = consistent;
-    Ok(staleness.mark(json_response(&inner, &page)?))
+    Ok(staleness.mark(json_response(permit, &page)?))
 }
 
 #[utoipa::path(
@@ -147,7 +147,10 @@ pub(super) async fn count<S: Shards>(
     } else {
         moment.read(database, &range, read, |_| None).await?
     };
-    Ok(staleness.mark(json_response(&inner, &KeyCount { count, consistent })?))
+    Ok(staleness.mark(json_response(
+        inner.in_flight.empty_permit(),
+        &KeyCount { count, consistent },
+    )?))
 }
 
 /// Gives a read of a snapshot that has no prefix the prefix of the snapshot.
@@ -163,25 +166,9 @@ pub(super) async fn default_prefix<S: Shards>(
 }
 
 /// Serializes the response to a read.
-pub(super) fn json_response<S>(
-    inner: &Inner<S>,
-    body: &impl Serialize,
-) -> Result<Response, Rejection> {
-    // Keys, numbers and versions: serialization cannot fail.
-    let json = serde_json::to_vec(body).unwrap_or_default();
-    let permit = inner
-        .in_flight
-        .try_acquire(json.len() as u64)
-        .ok_or_else(upload::overloaded)?;
-    let headers = [
-        (CONTENT_TYPE, "application/json"),
-        (CACHE_CONTROL, "no-store"),
-    ];
-    Ok((
-        headers,
-        axum::body::Body::new(ResponseBody::buffered(json, permit)),
-    )
-        .into_response())
+fn json_response(permit: Permit, body: &impl Serialize) -> Result<Response, Rejection> {
+    let response = encode_read_response(permit, Format::Json, 0, || body)?;
+    Ok(response.map(axum::body::Body::new))
 }
 
 /// The readable parts of a range, in its order. Other keys are not visited, so `next` reveals none.

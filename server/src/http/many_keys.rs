@@ -23,7 +23,7 @@ use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page, read_bytes},
     commit_request::Format,
-    encode::{check_room_for_read, encode_read_response, encode_response},
+    encode::{encode_read_response, encode_response},
     headers,
     list_query::{parse_limit, parse_limit_up_to, parse_range},
     query,
@@ -85,25 +85,24 @@ pub(super) async fn get<S: Shards>(
     };
     // The result of a stale read waits for nothing, so it needs no room.
     let demand = Demand::of_transaction(&body, false).filter(|_| stale.is_none());
-    let _room = inner.in_flight.reserve_results(database, demand).await?;
+    let mut permit = inner.in_flight.empty_permit();
+    inner.in_flight.admit(&mut permit, database, demand).await?;
     let (found, page) = match (stale, snapshot, range) {
         (Some(result), ..) => result,
         (None, None, _) => read_now(database, &body).await?,
         (None, Some(id), Some(read)) => of_page(database.snapshots().page(id, read).await?),
         (None, Some(id), None) => of_rows(database.snapshots().get(id, keys).await?),
     };
-    check_room_for_read(&inner.in_flight, read_bytes(&found, page.as_slice()))?;
-    let values = if let Some(page) = page {
-        Values::Range(range_page(page))
-    } else {
-        let values = keys.iter().zip(found).map(key_value).collect();
-        Values::Keys(KeyValues { values })
+    let bytes = read_bytes(&found, page.as_slice());
+    let values = || {
+        if let Some(page) = page {
+            Values::Range(range_page(page))
+        } else {
+            let values = keys.iter().zip(found).map(key_value).collect();
+            Values::Keys(KeyValues { values })
+        }
     };
-    Ok(staleness.mark(encode_read_response(
-        &inner.in_flight,
-        Format::Json,
-        &values,
-    )?))
+    Ok(staleness.mark(encode_read_response(permit, Format::Json, bytes, values)?))
 }
 
 /// Runs a transaction that only reads, and returns the values of its keys or the page of its range.
@@ -216,7 +215,8 @@ pub(super) async fn delete<S: Shards>(
     }
     let database = &inner.database;
     let demand = (!is_dry_run).then(|| Demand::of_listing(&range));
-    let _room = inner.in_flight.reserve_results(database, demand).await?;
+    let mut permit = inner.in_flight.empty_permit();
+    inner.in_flight.admit(&mut permit, database, demand).await?;
     let listed = if is_dry_run {
         Vec::new()
     } else {

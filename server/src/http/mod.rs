@@ -125,7 +125,10 @@ impl<S: Shards> App<S> {
 
     /// Creates the service over `database`.
     pub fn with_layers(database: Database<S>, settings: Settings, layers: Layers) -> Self {
-        let in_flight = InFlightBytes::new(settings.limits.in_flight_bytes_max);
+        let in_flight = InFlightBytes::under(
+            database.shards().ceiling(),
+            settings.limits.in_flight_bytes_max,
+        );
         let phase = AtomicU8::new(Phase::Serving as u8);
         let inner = Arc::new(Inner {
             database,

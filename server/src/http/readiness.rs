@@ -93,15 +93,16 @@ fn degradation<S: Shards>(
     cluster: &ClusterOverview,
     disk: Option<DiskState>,
 ) -> Option<String> {
+    let report = inner.database.shards().memory();
     let memory = MemoryUsage {
-        limit: inner.settings.limits.memory_bytes_max,
+        limit: (inner.settings.limits.memory_bytes_max).saturating_sub(report.shortfall),
         used: inner.database.shards().stored_bytes(),
     };
     let problems = cluster.problems.iter();
     let mut kinds: BTreeSet<&str> = problems.map(|problem| problem.kind.as_str()).collect();
     kinds.extend((disk == Some(DiskState::Full)).then(|| ProblemKind::DiskFull.name()));
     kinds.extend(memory.is_full().then(|| ProblemKind::MemoryFull.name()));
-    let has_full_outcomes = inner.database.shards().memory().has_full_outcomes();
+    let has_full_outcomes = report.has_full_outcomes();
     kinds.extend(has_full_outcomes.then(|| ProblemKind::OutcomesFull.name()));
     (!kinds.is_empty()).then(|| format!("degraded: {}", Vec::from_iter(kinds).join(" ")))
 }

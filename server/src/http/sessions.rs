@@ -43,7 +43,7 @@ pub(super) async fn list<S: Shards>(
     let after = after.map(|text| text.parse()).transpose();
     let after = after.map_err(|error| query::invalid_query(format!("`after`: {error}.")))?;
     let page = inner.database.list_sessions(after, LIST_LIMIT_MAX).await?;
-    encode_read_response(&inner.in_flight, Format::Json, &page)
+    encode_read_response(inner.in_flight.empty_permit(), Format::Json, 0, || page)
 }
 
 #[utoipa::path(

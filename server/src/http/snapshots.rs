@@ -40,7 +40,7 @@ pub(super) async fn list<S: Shards>(
     headers::reject_conditions(&head.method, &head.headers)?;
     let [] = query::values(head.uri.query().unwrap_or_default(), [])?;
     let list = inner.database.snapshots().list_open().await?;
-    encode_read_response(&inner.in_flight, Format::Json, &list)
+    encode_read_response(inner.in_flight.empty_permit(), Format::Json, 0, || list)
 }
 
 #[utoipa::path(

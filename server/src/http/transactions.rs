@@ -20,7 +20,7 @@ use trandb_http::{
     RequestBody, ResponseBody,
     commit::{response, result_bytes},
     commit_request::{Format, parse_body, parse_commit_head, reject_query},
-    encode::{check_room_for_read, encode_read_response, encode_response, encode_write_response},
+    encode::{encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
     rejection::{Rejection, with_receipt},
@@ -67,7 +67,7 @@ pub(super) async fn commit<S: Shards>(
     reject_query(request.uri().query())?;
     let head = parse_commit_head(request.headers())?;
     let mut body = request.into_body();
-    let (bytes, permit) = read_body(&inner, &mut body).await?;
+    let (bytes, mut permit) = read_body(&inner, &mut body).await?;
     let (transaction, mut acknowledged) = parse_body(head, &bytes)?;
     drop(bytes);
     let body = transaction.body.clone();
@@ -91,29 +91,29 @@ pub(super) async fn commit<S: Shards>(
     let room = async {
         in_flight.check_leaders(&inner.database, body.keys(), Some(&body))?;
         in_flight
-            .reserve_results(&inner.database, Demand::of_transaction(&body, has_id))
+            .admit(
+                &mut permit,
+                &inner.database,
+                Demand::of_transaction(&body, has_id),
+            )
             .await
     };
-    let (_room, committed) = match room.await {
-        Ok(room) => (room, inner.database.transact(transaction).await),
+    let committed = match room.await {
+        Ok(_places) => inner.database.transact(transaction).await,
         // The results of a repeat are small, and need no room.
-        Err(refusal) => (
-            None,
-            Box::pin(inner.database.recall(transaction))
-                .await
-                .ok_or(refusal)?,
-        ),
+        Err(refusal) => Box::pin(inner.database.recall(transaction))
+            .await
+            .ok_or(refusal)?,
     };
-    drop(permit);
     let response = match committed {
         Ok(committed) if has_id || body.has_writes() => {
             let bytes = result_bytes(&committed);
             let make_body = || response(&body, committed);
-            Ok(encode_write_response(in_flight, head.format, bytes, make_body).await)
+            Ok(encode_write_response(in_flight, permit, head.format, bytes, make_body).await)
         }
         Ok(committed) => {
-            check_room_for_read(in_flight, result_bytes(&committed))?;
-            encode_read_response(in_flight, head.format, &response(&body, committed))
+            let bytes = result_bytes(&committed);
+            encode_read_response(permit, head.format, bytes, || response(&body, committed))
         }
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
     };

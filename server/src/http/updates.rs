@@ -65,7 +65,7 @@ async fn write<S: Shards>(
     let upload = inner.read_value(&mut body).await?;
     let body = upload.value;
     let mutation = to_mutation(Operands { key, body, ttl })?;
-    keys::write(inner, options, preconditions, mutation).await
+    keys::write(inner, upload.permit, options, preconditions, mutation).await
 }
 
 #[derive(IntoParams)]

@@ -1,6 +1,6 @@
 //! The life of a process that is a node of a cluster.
 
-use std::{future::pending, num::NonZeroU16, path::Path};
+use std::{future::pending, num::NonZeroU16, path::Path, sync::Arc};
 
 use anyhow::Context as _;
 use tokio::{net::TcpListener, sync::SetOnce, time::Instant};
@@ -10,7 +10,9 @@ use trandb_cluster::{
     replicated::{LayoutMismatch, ReplicatedShards},
 };
 use trandb_config::{ByteLimits, Config, MemberConfig};
-use trandb_database::{Database, clock::new_epoch, transactions::TransactionContext};
+use trandb_database::{
+    Database, ceiling::Ceiling, clock::new_epoch, transactions::TransactionContext,
+};
 use trandb_engine::Layout;
 use trandb_server::{http::Layers, peer_network::PeerNetwork};
 use trandb_startup::node::{exit_error, log_joined, node_config, open_node};
@@ -20,13 +22,14 @@ use super::serving::{End, serve_database};
 
 pub(super) async fn serve_cluster_node(
     config: &Config,
-    limits: ByteLimits,
+    (limits, ceiling): (ByteLimits, Arc<Ceiling>),
     layers: &Layers,
     member: MemberConfig,
     directory: Option<(&Path, Fsync)>,
 ) -> anyhow::Result<()> {
     let (peer_listen, name) = (member.peer_listen, member.info.name.clone());
-    let node_config = node_config(config, limits, member);
+    let mut node_config = node_config(config, limits, member);
+    node_config.settings.ceiling = ceiling;
     let stored = directory.map(|directory| open_node(config, limits, &node_config, directory));
     let stored = stored.transpose()?;
     let expected = stored.as_ref().and_then(StoredNode::founding_layout);

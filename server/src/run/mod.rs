@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use trandb_config::{ByteLimits, Command, CommandLine, Config, ListenSource, unknown_variables};
 use trandb_database::{
     Database,
+    ceiling::{Ceiling, Pressure},
     clock::{new_epoch, wall_clock},
     shards::outcome_bytes,
     transactions::TransactionContext,
@@ -100,7 +101,7 @@ fn runtime(threads: Option<u16>) -> std::io::Result<Runtime> {
 async fn serve(config: &Config) -> anyhow::Result<()> {
     signals::ignore_other_signals()?;
     let limits = config.byte_limits()?;
-    trandb_heap::trim_beyond(limits.memory_limit).context("a thread could not be started")?;
+    let ceiling = monitor_memory(config, limits)?;
     let directory = config.data.directory()?;
     config.check_load()?;
     let layers = &Layers {
@@ -112,22 +113,45 @@ async fn serve(config: &Config) -> anyhow::Result<()> {
         warn!("{warning}");
     }
     let served = match (config.cluster.member_config(config.listen)?, directory) {
-        (None, None) => serve_in_memory(config, limits, layers).await,
-        (None, Some((path, fsync))) => serve_on_disk(config, limits, layers, path, fsync).await,
-        (Some(member), _) => serve_cluster_node(config, limits, layers, member, directory).await,
+        (None, None) => serve_in_memory(config, (limits, ceiling), layers).await,
+        (None, Some((path, fsync))) => {
+            serve_on_disk(config, (limits, ceiling), layers, path, fsync).await
+        }
+        (Some(member), _) => {
+            serve_cluster_node(config, (limits, ceiling), layers, member, directory).await
+        }
     };
     layers.flush().await;
     served.inspect(|()| info!("stopped"))
 }
 
+/// Returns the memory ceiling, and starts to measure the process against it.
+fn monitor_memory(config: &Config, limits: ByteLimits) -> anyhow::Result<Arc<Ceiling>> {
+    let ceiling = Arc::new(config.ceiling());
+    if let Some(warning) = config.memory_warning(limits, &ceiling) {
+        warn!("{warning}");
+    }
+    let marks = trandb_heap::Marks {
+        data_limit: limits.memory_limit,
+        shortage: ceiling.threshold(Pressure::Shedding),
+        ceiling: ceiling.bytes(),
+        total: ceiling.total(),
+    };
+    let measured = Arc::clone(&ceiling);
+    trandb_heap::monitor(marks, move |used| measured.record(used))
+        .context("a thread could not be started")?;
+    Ok(ceiling)
+}
+
 async fn serve_in_memory(
     config: &Config,
-    limits: ByteLimits,
+    (limits, ceiling): (ByteLimits, Arc<Ceiling>),
     layers: &Layers,
 ) -> anyhow::Result<()> {
     info!("data is not kept: it is lost when the server stops. Use --data-dir to keep it");
-    let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
+    let memory = Arc::new(MemoryBudget::under(ceiling, limits.memory_limit));
     let shards = LocalShards::new(config.layout(), new_epoch(), memory);
+    tokio::spawn(shards.clone().run_shedding());
     let context = TransactionContext::new(new_epoch(), wall_clock());
     let database = Database::new(shards, context);
     if let Some(path) = &config.testing.load {
@@ -147,12 +171,12 @@ async fn serve_in_memory(
 
 async fn serve_on_disk(
     config: &Config,
-    limits: ByteLimits,
+    (limits, ceiling): (ByteLimits, Arc<Ceiling>),
     layers: &Layers,
     path: &Path,
     fsync: Fsync,
 ) -> anyhow::Result<()> {
-    let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
+    let memory = Arc::new(MemoryBudget::under(ceiling, limits.memory_limit));
     // Blocks this thread, which has nothing else to do yet.
     let opened = disk::open_directory(config, path).and_then(|directory| {
         persistence::open(&directory, fsync, config.layout(), new_epoch(), |count| {
@@ -180,6 +204,7 @@ async fn serve_on_disk(
         );
     }
     tokio::spawn(snapshots.run());
+    tokio::spawn(shards.clone().run_shedding());
     let database = Database::new(shards.clone(), context).with_identity(id, runs.clone());
     // The coordinators of undecided transactions ended with the previous process. The locks of those transactions would
     // delay the first requests.

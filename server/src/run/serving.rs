@@ -40,6 +40,7 @@ pub(super) async fn serve_database<S: Shards>(
         config.connections_max as usize,
     );
     let shards = database.shards().count();
+    let memory_ceiling = database.shards().ceiling().bytes();
     let app = App::with_layers(
         database,
         Settings {
@@ -79,6 +80,7 @@ pub(super) async fn serve_database<S: Shards>(
             tls,
             shards,
             memory_limit = limits.memory_limit,
+            memory_ceiling,
             in_flight_limit = limits.in_flight_limit,
             version = env!("CARGO_PKG_VERSION"),
             "ready"

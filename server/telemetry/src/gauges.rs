@@ -18,6 +18,7 @@ use trandb_common::wire::{
 };
 use trandb_database::{
     Database, Shards,
+    ceiling::Ceiling,
     shards::{ShardStats, shard_ids},
 };
 use trandb_engine::ShardId;
@@ -170,6 +171,7 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
         "Limit of bytes in flight",
         limits.in_flight_bytes_max,
     );
+    register_ceiling(&gauges.database.shards().ceiling(), registry);
     register_gauge(
         registry,
         "watchers",
@@ -189,6 +191,29 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
          the shards",
         gauges.database.in_doubt(),
     );
+}
+
+/// Registers how near the process is to its memory ceiling.
+fn register_ceiling(ceiling: &Ceiling, registry: &mut Registry) {
+    for (name, help, bytes) in [
+        (
+            "memory_used",
+            "Memory that the process takes, as it counts against the ceiling",
+            ceiling.used(),
+        ),
+        (
+            "memory_ceiling",
+            "Memory ceiling of the whole process",
+            ceiling.bytes(),
+        ),
+        (
+            "raft_logs",
+            "Bytes of the Raft logs in memory",
+            ceiling.log_bytes(),
+        ),
+    ] {
+        registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(bytes));
+    }
 }
 
 /// Registers the state of the log on disk.

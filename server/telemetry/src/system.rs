@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sysinfo::{Process, ProcessRefreshKind, ProcessesToUpdate};
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate};
 
 /// Returns the memory available to this process in bytes: the minimum of the machine's memory and
 /// the limits of its control group and that group's ancestors.
@@ -13,17 +13,9 @@ use sysinfo::{Process, ProcessRefreshKind, ProcessesToUpdate};
 pub fn total_memory() -> anyhow::Result<u64> {
     let mut system = sysinfo::System::new()?;
     system.refresh_memory();
-    let machine = system.total_memory();
-    let process = sysinfo::get_current_pid()?;
-    system.refresh_processes_specifics(
-        ProcessesToUpdate::Some(&[process]),
-        false,
-        ProcessRefreshKind::nothing().without_tasks(),
-    );
-    let of_process = system.process(process).and_then(Process::cgroup_limits);
-    // In a container that hides the process's group, the root group represents the container.
-    let group = of_process.or_else(|| system.cgroup_limits());
-    let total = group.map_or(machine, |group| group.total_memory.min(machine));
+    let total = system
+        .total_memory()
+        .min(trandb_heap::group_limit().unwrap_or(u64::MAX));
     anyhow::ensure!(
         total > 0,
         "the system does not report its memory: set --memory-limit to a size in bytes"

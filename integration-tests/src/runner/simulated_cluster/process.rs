@@ -41,6 +41,7 @@ use super::{
 };
 use crate::{
     faults::{
+        memory_pressure,
         network::{Backend, Upload},
         shards::{FaultInjector, FaultyShards, without_faults},
     },
@@ -169,6 +170,16 @@ fn node_config(
         .held_protocol
         .filter(|_| !machine.is_some_and(|it| it.is_upgraded));
     let has_zones = scenario.deployment().is_some_and(|it| it.has_zones);
+    let (faults_ended, tally) = (
+        Arc::clone(&context.faults_ended),
+        context.instrumentation.tally.clone(),
+    );
+    let ceiling = memory_pressure::start(
+        scenario,
+        incarnation,
+        move || faults_ended.load(std::sync::atomic::Ordering::Relaxed),
+        move || tally.count(memory_pressure::CEILING_EXCEEDED),
+    );
     Config {
         info: NodeInfo {
             name: host_name(host),
@@ -200,6 +211,7 @@ fn node_config(
         recovery: RecoveryMode::Manual,
         settings: group::Settings {
             read_lease: scenario.setup.epoch % 3 == 0,
+            ceiling,
             log_compact_at_bytes: plan.log_compact_at_bytes,
             log_retain_bytes: plan.log_compact_at_bytes / 4,
             // Small chunks, so that a snapshot has several.

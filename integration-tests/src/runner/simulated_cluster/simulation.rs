@@ -572,7 +572,8 @@ fn find_miscount(host: usize, node: &Node) -> Option<String> {
         sum.record(MemoryUse::default(), used.unwrap_or_default());
     }
     let (counted, sum) = (node.memory_report(), sum.report());
-    (counted != sum).then(|| format!("host {host} counts {counted:?}, and holds {sum:?}"))
+    (counted.used != sum.used || counted.catch_up > 0)
+        .then(|| format!("host {host} counts {counted:?}, and holds {sum:?}"))
 }
 
 /// Describes a transaction that is unresolved at a shard, or a session that has not ended.

@@ -335,6 +335,7 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
         });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
         if is_restored {
+            target.delay("/values", seconds(0));
             // A client renews a key with its old value.
             client
                 .put("long", "v")

@@ -183,12 +183,13 @@ pub enum BootstrapResponse {
     Probed(Box<BootstrapResponse>, HealthReport),
     /// To `ProbeWithObstacles`: the same, and the obstacles that the encoding of the report lacks.
     ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
-    /// To `ProbeWithObstacles`, from version 13 on: the same, and the transfers.
+    /// To `ProbeWithObstacles`, from version 13 on: the same, the transfers, and the headroom.
     ProbedWithTransfers(
         Box<BootstrapResponse>,
         HealthReport,
         Obstacles,
         BTreeMap<GroupId, Transfer>,
+        Option<u64>,
     ),
 }
 

@@ -203,6 +203,13 @@ impl MemberBuilder {
         let admission = self.spawn_prober(me, &groups, peer_health_sender);
         let diverged = self.spawn_consistency_check(&groups);
         self.spawn_replica_loops(&groups, Arc::clone(&factory));
+        let shortages = self.config.settings.ceiling.shortages();
+        // Not `task::spawn`: this task needs no random numbers of a simulation.
+        tokio::spawn(super::replicas::shedding::run(
+            shortages,
+            Arc::clone(&groups),
+            Arc::clone(&self.lifecycle),
+        ));
         let (gates, arrivals) = GateQueue::channel();
         let local_shards = Arc::new(LocalReplicas {
             groups: Arc::clone(&groups),

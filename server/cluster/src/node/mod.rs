@@ -188,7 +188,10 @@ impl Node {
                 lagging: tokio::sync::watch::Sender::default(),
                 transfers: tokio::sync::watch::Sender::default(),
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
-                memory: Arc::new(LocalMemory::new(config.memory_limit)),
+                memory: Arc::new(LocalMemory::new(
+                    Arc::clone(&config.settings.ceiling),
+                    config.memory_limit,
+                )),
                 incoming: IncomingShards::default(),
                 resharding: Standstill::default(),
             }),
@@ -249,7 +252,7 @@ impl Node {
         offered_version: ProtocolVersion,
     ) {
         let handler = RequestHandler {
-            replies: reply_encoder::ReplyEncoder::default(),
+            replies: reply_encoder::ReplyEncoder::new(Arc::clone(self.ceiling())),
             bootstrap: BootstrapHandler {
                 client,
                 clock: self.clock,
@@ -340,6 +343,11 @@ impl Node {
     /// The account of this node's memory.
     pub fn memory_report(&self) -> trandb_database::memory::MemoryReport {
         self.health.memory.budget.report()
+    }
+
+    /// The memory ceiling of this node.
+    pub fn ceiling(&self) -> &Arc<trandb_database::ceiling::Ceiling> {
+        self.health.memory.budget.ceiling()
     }
 
     /// Memory used by the shards of this node.

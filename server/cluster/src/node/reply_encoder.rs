@@ -1,16 +1,17 @@
 //! Encodes the replies to forwarded requests within a budget.
 //!
 //! A reply shares its large values with the shard, but encoding copies them. So a large reply first waits for room in
-//! the budget.
+//! the budget, and below the memory ceiling.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
+use trandb_database::ceiling::{Booking, Ceiling};
 
 use super::requests::shard_request::{RequestError, RouteError, RouteResult, ShardRequest};
 
@@ -20,8 +21,14 @@ const BUDGET_BYTES: usize = 2 * PEER_BODY_BYTES_MAX;
 /// The largest reply that needs no room, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
 
+/// The time between two checks for room below the ceiling.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The budget of one node.
-pub(super) struct ReplyEncoder(Arc<Semaphore>);
+pub(super) struct ReplyEncoder {
+    budget: Arc<Semaphore>,
+    ceiling: Arc<Ceiling>,
+}
 
 /// An encoded reply, which has its room until it is sent.
 struct Counted {
@@ -35,13 +42,26 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-impl Default for ReplyEncoder {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES)))
-    }
-}
-
 impl ReplyEncoder {
+    pub(super) fn new(ceiling: Arc<Ceiling>) -> Self {
+        let budget = Arc::new(Semaphore::new(BUDGET_BYTES));
+        Self { budget, ceiling }
+    }
+
+    async fn wait_for_room(&self, bytes: u32) -> Option<(OwnedSemaphorePermit, Booking)> {
+        let room = Arc::clone(&self.budget)
+            .acquire_many_owned(bytes)
+            .await
+            .ok()?;
+        loop {
+            // The buffer of the encoding grows by doubling.
+            match Booking::for_result(&self.ceiling, 2 * u64::from(bytes)) {
+                Some(booking) => return Some((room, booking)),
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
     /// Encodes the result of `operation`. Encodes an error instead if it is too large, or gets no room in time.
     pub(super) async fn encode(
         &self,
@@ -57,9 +77,10 @@ impl ReplyEncoder {
         let error = match u32::try_from(bytes) {
             Ok(room) if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX => {
                 let deadline = operation.reply_deadline(deadline);
-                let room = timeout_at(deadline, Arc::clone(&self.0).acquire_many_owned(room));
-                if let Ok(Ok(room)) = Box::pin(room).await {
+                let room = timeout_at(deadline, self.wait_for_room(room));
+                if let Ok(Some((room, booking))) = Box::pin(room).await {
                     let bytes = encode(result);
+                    booking.settle(bytes.len() as u64);
                     return Bytes::from_owner(Counted { bytes, _room: room });
                 }
                 RequestError::Unavailable
@@ -91,7 +112,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_replies_take_turns() {
         let (encoder, read) = (
-            ReplyEncoder::default(),
+            ReplyEncoder::new(Arc::default()),
             ShardRequest::Read(Key::new("k").expect("legal")),
         );
         let reply = async |size| {

@@ -12,7 +12,7 @@ use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Repl
 use trandb_storage::JournalStats;
 
 use super::{ShardError, ShardStats, Shards};
-use crate::{cluster_admin::ClusterAdmin, memory::MemoryReport, sync::Instant};
+use crate::{ceiling::Ceiling, cluster_admin::ClusterAdmin, memory::MemoryReport, sync::Instant};
 
 /// Shards of any type. Each operation that can wait costs an allocation. Clones are the same shards.
 ///
@@ -88,6 +88,7 @@ forward! {
         fn sleep_between_rounds(interval: Duration) -> Sleep;
         fn value_bytes(shard: ShardId, key: &Key) -> Option<u64>;
         fn memory() -> MemoryReport;
+        fn ceiling() -> Arc<Ceiling>;
         fn log_stats() -> Option<JournalStats>;
         fn cluster_admin() -> Option<&dyn ClusterAdmin>;
     }

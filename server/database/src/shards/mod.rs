@@ -9,7 +9,7 @@ mod founding_layout;
 mod queries;
 mod stats;
 
-use std::{future::Future, num::NonZeroU16, time::Duration};
+use std::{future::Future, num::NonZeroU16, sync::Arc, time::Duration};
 
 use futures_util::TryFutureExt as _;
 use tokio::time::{Sleep, sleep};
@@ -21,6 +21,7 @@ pub use self::{
     boxed::BoxedShards, founding_layout::founding_layout, queries::ShardQueries, stats::ShardStats,
 };
 use crate::{
+    ceiling::Ceiling,
     cluster_admin::ClusterAdmin,
     memory::{MemoryReport, OUTCOME_DIVISOR},
     protocol::ProtocolVersion,
@@ -232,6 +233,11 @@ pub trait Shards: Send + Sync + 'static {
     /// Returns the account of this process's memory.
     fn memory(&self) -> MemoryReport {
         MemoryReport::default()
+    }
+
+    /// Returns the memory ceiling of this process.
+    fn ceiling(&self) -> Arc<Ceiling> {
+        Arc::default()
     }
 
     /// Returns the figures of `shard`, or `None` if this process has no copy or cannot read it in time.

@@ -64,7 +64,7 @@ impl<S: Shards> Transactions<S> {
         {
             return Some(Error::Overloaded);
         }
-        let (limit, used) = (memory.limit, memory.used.stored);
+        let (limit, used) = (memory.effective_limit(), memory.used.stored);
         let sets_values = spec
             .body
             .operations()
@@ -72,7 +72,7 @@ impl<S: Shards> Transactions<S> {
             .iter()
             .any(Mutation::sets_value);
         let has_participants = || spec.body.parts(self.shards.layout()).len() > 1;
-        (used >= limit && sets_values && has_participants())
+        (memory.is_full() && sets_values && has_participants())
             .then_some(Error::MemoryFull { limit, used })
     }
 

@@ -97,10 +97,10 @@ impl<S: Shards> Watches<S> {
     pub(crate) fn new(shards: Arc<S>, context: Arc<TransactionContext>) -> Self {
         Self {
             feeds: Arc::new(Feeds::new(Arc::clone(&shards), Arc::clone(&context))),
+            read_ahead: ReadAhead::new(shards.ceiling()),
             shards,
             context,
             full_permits: Arc::new(Semaphore::new(FULL_WATCHES_MAX)),
-            read_ahead: ReadAhead::new(),
         }
     }
 

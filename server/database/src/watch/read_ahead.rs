@@ -1,11 +1,13 @@
 //! The memory budget for records that are read but not yet sent. All full watchers of a process share it.
 //!
-//! Reading ahead is only an optimization. If the budget is used up, a watcher reads less at a time, or reads records
-//! again.
+//! Reading ahead is only an optimization. If the budget is used up or the memory is short, a watcher reads less at a
+//! time, or reads records again.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::ceiling::{Ceiling, Pressure};
 
 /// The size of the shared memory.
 const SHARED_BYTES: usize = 32 << 20;
@@ -17,13 +19,15 @@ const OWN_BYTES: usize = 512 << 10;
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     shared: Arc<Semaphore>,
+    ceiling: Arc<Ceiling>,
     reserved: Option<OwnedSemaphorePermit>,
 }
 
 impl ReadAhead {
     /// Creates the shared memory, with an empty reservation.
-    pub(super) fn new() -> Self {
+    pub(super) fn new(ceiling: Arc<Ceiling>) -> Self {
         Self {
+            ceiling,
             shared: Arc::new(Semaphore::new(SHARED_BYTES)),
             reserved: None,
         }
@@ -33,6 +37,7 @@ impl ReadAhead {
     pub(super) fn another(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
+            ceiling: Arc::clone(&self.ceiling),
             reserved: None,
         }
     }
@@ -44,6 +49,9 @@ impl ReadAhead {
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = u32::try_from(bytes.saturating_sub(OWN_BYTES + reserved)).unwrap_or(u32::MAX);
+        if missing > 0 && self.ceiling.pressure() > Pressure::Normal {
+            return false;
+        }
         let Ok(more) = Arc::clone(&self.shared).try_acquire_many_owned(missing) else {
             return false;
         };

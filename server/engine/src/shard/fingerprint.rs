@@ -66,7 +66,7 @@ mod tests {
             Key::new("k").expect("legal"),
         );
         let [old, new] =
-            [1, 2].map(|byte| Value::try_from(vec![byte; LARGE_VALUE_BYTES]).expect("legal"));
+            [1, 2].map(|byte| Value::try_from(vec![byte; 4 * LARGE_VALUE_BYTES]).expect("legal"));
         shard.set(&key, &old, 1, None);
         let of_old = shard.fingerprint.clone();
         shard.set(&key, &new, 2, None);

@@ -18,6 +18,7 @@ use super::{
     probation::Probation,
     request_filter::RequestFilter,
     serve_connection,
+    shedding::{LateConnections, Sheddable},
     shutdown::ShutdownSignal,
     state::ConnectionState,
 };
@@ -31,6 +32,7 @@ pub(super) struct Acceptor<S> {
     settings: Settings,
     /// Permits for further connections within the limit.
     permits: Arc<Semaphore>,
+    late: LateConnections,
     http2_limits: RequestLimits,
     overflow: Overflow,
     probation: Probation,
@@ -46,6 +48,7 @@ impl<S: Service> Acceptor<S> {
             app,
             filter: RequestFilter::new(&settings.allowed_hosts, is_loopback),
             permits: Arc::new(Semaphore::new(settings.connections_max)),
+            late: LateConnections::default(),
             http2_limits: RequestLimits::new(settings.connections_max),
             overflow: Overflow::for_limit(settings.connections_max),
             probation: Probation::default(),
@@ -100,14 +103,21 @@ impl<S: Service> Acceptor<S> {
             (self.app.clone(), self.settings.clone(), self.filter.clone());
         filter.client = Some(client);
         let (state, limits) = (ConnectionState::default(), self.http2_limits.clone());
-        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+        let late = self.late.admit(app.in_flight().ceiling());
+        let permit = Arc::clone(&self.permits).try_acquire_owned();
+        let restrict = if permit.is_ok() {
+            RequestFilter::essentials_only
+        } else {
+            RequestFilter::health_only
+        };
+        let (Ok(permit), Ok(late)) = (permit, late) else {
             app.metrics().connection_refused();
             settings.header_timeout = settings.header_timeout.min(overflow::HEADER_TIMEOUT);
             let served = serve_socket(
                 stream,
                 app,
                 settings,
-                filter.health_only(),
+                restrict(&filter),
                 state,
                 limits,
                 None,
@@ -115,7 +125,7 @@ impl<S: Service> Acceptor<S> {
             self.overflow.spawn(async { log_failure(served.await) });
             return false;
         };
-        let open = (permit, app.metrics().track_connection());
+        let open = (permit, late, app.metrics().track_connection());
         let drain = drain.map(watch::Sender::subscribe);
         let served = serve_socket(stream, app, settings, filter, state.clone(), limits, drain);
         let task = tokio::spawn(async {
@@ -157,7 +167,9 @@ async fn serve_socket<S: Service>(
             }
         }
     };
-    if handshake::is_http2(&stream) {
+    let is_http2 = handshake::is_http2(&stream);
+    let stream = Sheddable::new(stream, Arc::clone(app.in_flight().ceiling()));
+    if is_http2 {
         let connection = Http2Connection {
             app,
             settings,

@@ -13,6 +13,7 @@ mod open_files;
 mod overflow;
 mod probation;
 mod request_filter;
+mod shedding;
 mod shutdown;
 mod state;
 
@@ -34,6 +35,7 @@ use tokio::{
 };
 use tokio_io_timeout::TimeoutWriter;
 use tracing::info;
+use trandb_database::ceiling::Pressure;
 
 pub use self::open_files::clamp_connections;
 use self::{
@@ -285,6 +287,10 @@ impl<S: Service> hyper::service::Service<Request<Incoming>> for ConnectionServic
         let Self { app, state, .. } = self;
         state.stop_awaiting_head();
         state.set_handling(true);
+        // A connection keeps the buffers that its requests have needed.
+        if app.in_flight().ceiling().pressure() >= Pressure::Overfull {
+            state.begin_close();
+        }
         let (head, body) = request.into_parts();
         let body = TrackedBody::new(body, state.clone());
         let version = head.version;

@@ -8,6 +8,7 @@ use trandb_common::limits::SNAPSHOTS_MAX;
 
 use super::{
     finding::{Check, Report, counted, listed},
+    metrics::Metrics,
     survey::{Node, Survey},
 };
 use crate::commands::cluster::{copies, shard_count};
@@ -70,7 +71,7 @@ const MEMORY_FULL: Check = Check::problem(
 );
 const RESIDENT_HIGH: Check = Check::warning(
     "resident_memory_high",
-    "If no budget is full, the memory is fragmented. A restart frees it, but needs a data directory or other replicas.",
+    "Near its ceiling a server refuses large requests, new connections and new data. Reduce the largest use, or give it more memory.",
 );
 const OUTCOMES_FULL: Check = Check::problem(
     "outcomes_nearly_full",
@@ -372,6 +373,53 @@ fn transactions(survey: &Survey, report: &mut Report) {
     report.add(IN_DOUBT, detail);
 }
 
+/// The share of its memory ceiling from which a process is reported. A server begins to shed at 87.5 %.
+const CEILING_PERCENT: u64 = 85;
+
+/// The uses of memory that a server counts, with their metrics.
+const MEMORY_USES: [(&str, &str); 6] = [
+    ("data", "stored_bytes"),
+    ("Raft logs", "raft_logs_bytes"),
+    ("bodies in flight", "in_flight_bytes"),
+    ("old values", "old_values_bytes"),
+    ("change logs", "change_logs_bytes"),
+    ("a shard's copy", "catch_up_bytes"),
+];
+
+/// Describes the memory of a process that is near its ceiling.
+fn memory_shortage(metrics: &Metrics) -> Option<String> {
+    let get = |name| metrics.get(name).unwrap_or_default();
+    let Some(ceiling) = metrics.get("memory_ceiling_bytes") else {
+        // An earlier release has no ceiling.
+        let (resident, limit) = (metrics.resident_bytes()?, get("stored_max_bytes"));
+        let is_high = resident > limit.saturating_add(limit / 2 + (256 << 20));
+        let (resident, limit) = (HumanBytes(resident), HumanBytes(limit));
+        return is_high
+            .then(|| format!("the process takes {resident} under a memory limit of {limit}"));
+    };
+    let used = get("memory_used_bytes");
+    if used <= ceiling / 100 * CEILING_PERCENT {
+        return None;
+    }
+    let mut uses = Vec::from(MEMORY_USES.map(|(name, metric)| (get(metric), name.to_owned())));
+    let rest = used.saturating_sub(uses.iter().map(|(bytes, _)| bytes).sum());
+    let connections = counted(
+        usize::try_from(get("connections")).unwrap_or(usize::MAX),
+        "connection",
+    );
+    uses.push((rest, format!("{connections} and all else")));
+    uses.sort_by(|one, other| other.cmp(one));
+    let large = uses.iter().filter(|(bytes, _)| *bytes > used / 100);
+    let uses: Vec<_> = large
+        .map(|(bytes, name)| format!("{} for {name}", HumanBytes(*bytes)))
+        .collect();
+    let (used, ceiling) = (HumanBytes(used), HumanBytes(ceiling));
+    Some(format!(
+        "the process takes {used} of its ceiling of {ceiling}: {}",
+        uses.join(", ")
+    ))
+}
+
 fn capacity(node: &Node, report: &mut Report) {
     let get = |name| node.metrics.get(name).unwrap_or_default();
     let is_full = |used: u64, limit: u64| {
@@ -386,10 +434,7 @@ fn capacity(node: &Node, report: &mut Report) {
         );
         report.add_at(&node.name, MEMORY_FULL, detail);
     }
-    let usual = limit.saturating_add(limit / 2 + (256 << 20));
-    if let Some(resident) = node.metrics.resident_bytes().filter(|bytes| *bytes > usual) {
-        let (resident, limit) = (HumanBytes(resident), HumanBytes(limit));
-        let detail = format!("the process takes {resident} under a memory limit of {limit}");
+    if let Some(detail) = memory_shortage(&node.metrics) {
         report.add_at(&node.name, RESIDENT_HIGH, detail);
     }
     for (check, what, used, limit) in [

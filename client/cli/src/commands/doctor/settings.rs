@@ -20,7 +20,7 @@ const INCOMPLETE: Check = Check::warning(
 );
 const MEMORY_LIMIT: Check = Check::warning(
     "memory_limit_too_high",
-    "The kernel may kill the server before it refuses a write. Set --memory-limit to 75% or less.",
+    "The memory runs out before the data reaches its limit. Set --memory-limit to 75% or less.",
 );
 const UNPROTECTED: Check = Check::warning(
     "unprotected",

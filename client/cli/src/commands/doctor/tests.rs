@@ -426,6 +426,23 @@ fn resident_memory_far_above_the_limit_is_reported() {
 }
 
 #[test]
+fn process_near_its_ceiling_is_reported_with_its_largest_use() {
+    let measure = |survey: &mut Survey, used: u64| {
+        let samples = "trandb_memory_ceiling_bytes 1000\ntrandb_raft_logs_bytes 700\ntrandb_memory_used_bytes";
+        let metrics = &mut survey.nodes[0].metrics.0;
+        *metrics = format!("{metrics}{samples} {used}");
+    };
+    finds("", |survey| measure(survey, 850));
+    let mut survey = healthy();
+    measure(&mut survey, 851);
+    let report = examine(&survey).to_string();
+    assert!(
+        report.contains("of 1000 B: 700 B for Raft logs"),
+        "{report}"
+    );
+}
+
+#[test]
 fn advice_names_the_doubling_that_uses_all_nodes() {
     for (members, shards) in [(4, 2), (6, 2), (7, 4)] {
         let mut survey = healthy();

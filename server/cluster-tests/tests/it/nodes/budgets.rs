@@ -1,6 +1,6 @@
 //! The budgets of a node in splits and catch-ups, and beside leaders with more memory.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{task::yield_now, time::sleep};
 use trandb_common::{
@@ -8,6 +8,7 @@ use trandb_common::{
     predicate::{Predicates, RangeRead},
 };
 use trandb_database::{
+    ceiling::{Ceiling, Pressure},
     transactions::{Committed, Error, TransactionSpec},
     watch::Selection,
 };
@@ -15,7 +16,7 @@ use trandb_engine::{Mutation, TransactionOps, ValidTransaction};
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, large_text, value, within},
+    cluster::{Cluster, SHARD, after, key, large_text, put, value, within},
     databases::{NodeDatabase, put_key},
 };
 use trandb_cluster::node::AdminError;
@@ -372,4 +373,68 @@ async fn node_with_some_of_the_shards_stops_measuring_at_twice_the_limit() {
         matches!(refusal, Err(Error::TooMuchRead { bytes }) if (32..45).contains(&(bytes >> 20))),
         "{refusal:?}"
     );
+}
+
+/// Starts three nodes, of which machine 2 has a ceiling of 64 MiB.
+async fn cluster_with_ceiling(shards: u16) -> (Cluster, Arc<Ceiling>) {
+    let (mut cluster, ceiling) = (
+        Cluster::new(3).with_shards(shards, 3),
+        Arc::new(Ceiling::at(64 << 20)),
+    );
+    cluster.machines[2].config.settings.ceiling = Arc::clone(&ceiling);
+    (cluster.run().await, ceiling)
+}
+
+#[tokio::test(start_paused = true)]
+async fn logs_of_all_shards_share_one_amount_and_shrink_while_idle() {
+    let (cluster, ceiling) = cluster_with_ceiling(4).await;
+    let database = &cluster.database(0).await;
+    for number in 0..300 {
+        put_key(database, &(number % 20).to_string(), &large_text()).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    let logs = ceiling.log_bytes();
+    assert!(
+        (ceiling.step() / 4..ceiling.step()).contains(&logs),
+        "{logs}"
+    );
+    ceiling.record(ceiling.threshold(Pressure::Shedding));
+    within(1, "the logs shrink", || {
+        ceiling.log_bytes() < ceiling.step() / 8
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn burst_of_writes_stays_below_the_ceiling_of_a_follower() {
+    const HEADROOM: u64 = 1 << 20;
+    let (cluster, ceiling) = cluster_with_ceiling(1).await;
+    assert!(!cluster.router(2).is_leader_of(SHARD));
+    ceiling.record(ceiling.bytes() - HEADROOM);
+    sleep(Duration::from_secs(2)).await;
+    let stored = || cluster.node(2).memory_report().used.stored;
+    for number in 0..100 {
+        let command = put(&number.to_string(), &large_text());
+        let _ = cluster.router(0).execute(SHARD, &command, after(5)).await;
+        ceiling.record(ceiling.bytes() - HEADROOM + stored());
+    }
+    assert!(
+        (HEADROOM / 2..HEADROOM * 9 / 8).contains(&stored()),
+        "{}",
+        stored()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn resharding_is_refused_if_its_empty_replicas_do_not_fit() {
+    let (cluster, ceiling) = cluster_with_ceiling(1).await;
+    cluster.write(0, "k", "v").await;
+    ceiling.record(ceiling.bytes() - (4 << 20));
+    sleep(Duration::from_secs(2)).await;
+    let refused = cluster.reshard(0, 256).await;
+    assert!(
+        matches!(refused, Err(AdminError::LacksMemory { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
 }

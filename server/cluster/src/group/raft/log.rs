@@ -9,7 +9,7 @@
 //! The log is bounded all the same. When it has grown too long, pinned entries are purged too, and
 //! a replica that lacks them gets a snapshot ([`Log::wait_purge_past`]). The limit grows with the
 //! state ([`extra_log_bytes`](StateMachine::extra_log_bytes)). Otherwise a replica could never
-//! restore a large state under constant writes.
+//! restore a large state under constant writes. The log's [share](LogShare) of the node's memory caps both sizes.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -30,10 +30,14 @@ use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
 };
+use trandb_database::ceiling::{Ceiling, LogShare};
 use trandb_engine::Limit;
 use trandb_storage::Position;
 
-use crate::group::{LogPosition, ReplicaId, StateMachine};
+use crate::{
+    group::{LogPosition, ReplicaId, StateMachine},
+    limits::{LOG_COMPACT_AT_BYTES, LOG_RETAIN_BYTES},
+};
 
 use super::{
     disk::{
@@ -48,6 +52,9 @@ use super::{
 
 /// Size of an entry without a command.
 const EMPTY_ENTRY_BYTES: usize = 128;
+
+/// The most that a compaction frees below the share of a log, in bytes. It keeps each compaction short.
+const COMPACTION_BYTES_MAX: usize = LOG_COMPACT_AT_BYTES - LOG_RETAIN_BYTES;
 
 /// The log of a replica. Clones share the same log.
 pub(super) struct Log<S: StateMachine>(Arc<Shared<S>>);
@@ -66,6 +73,7 @@ struct Shared<S: StateMachine> {
     urgency: Arc<Urgency>,
     /// Log size beyond which pins are ignored, apart from the extra bytes that the state allows.
     pinned_bytes_max: usize,
+    share: LogShare,
 }
 
 struct Inner<S: StateMachine> {
@@ -152,9 +160,19 @@ impl<S: StateMachine> Inner<S> {
 }
 
 impl<S: StateMachine> Log<S> {
-    /// An empty log that signals compaction at `compact_at_bytes` and ignores pins beyond
-    /// `pinned_bytes_max`.
+    /// Like [`under`](Self::under), without a ceiling.
+    #[cfg(test)]
     pub(super) fn new(compact_at_bytes: usize, pinned_bytes_max: usize) -> Self {
+        Self::under(Arc::default(), compact_at_bytes, pinned_bytes_max)
+    }
+
+    /// An empty log that signals compaction at `compact_at_bytes` and ignores pins beyond
+    /// `pinned_bytes_max`, or earlier if `ceiling` demands it.
+    pub(super) fn under(
+        ceiling: Arc<Ceiling>,
+        compact_at_bytes: usize,
+        pinned_bytes_max: usize,
+    ) -> Self {
         let inner = Inner {
             entries: VecDeque::new(),
             bytes: 0,
@@ -175,7 +193,36 @@ impl<S: StateMachine> Log<S> {
             announced: AtomicU64::new(0),
             urgency: Arc::default(),
             pinned_bytes_max,
+            share: LogShare::new(ceiling),
         }))
+    }
+
+    /// The memory ceiling of the node.
+    pub(super) fn ceiling(&self) -> &Arc<Ceiling> {
+        self.0.share.ceiling()
+    }
+
+    /// The size from which the log should be compacted, in bytes.
+    pub(super) fn compact_at_bytes(&self) -> usize {
+        self.0.compact_at_bytes.min(self.0.share.usual_bytes())
+    }
+
+    /// The part of `wanted` bytes that a compaction may retain.
+    pub(super) fn retained_bytes(&self, wanted: usize) -> usize {
+        let share = self.0.share.usual_bytes();
+        wanted.min(share - COMPACTION_BYTES_MAX.min(share / 2))
+    }
+
+    /// Signals a compaction if the log has outgrown its share.
+    pub(super) fn check_size(&self) {
+        self.note_size(self.lock().bytes);
+    }
+
+    fn note_size(&self, bytes: usize) {
+        self.0.share.record(bytes);
+        if bytes > 0 && bytes >= self.compact_at_bytes() {
+            self.0.compaction_due.notify_one();
+        }
     }
 
     pub(super) fn urgency(&self) -> &Arc<Urgency> {
@@ -196,7 +243,11 @@ impl<S: StateMachine> Log<S> {
 
     /// Returns an empty log that continues after this one, and the entries of this one.
     pub(super) fn take_over(&self) -> (Self, Vec<EntryOf<S>>) {
-        let log = Self::new(self.0.compact_at_bytes, self.0.pinned_bytes_max);
+        let log = Self::under(
+            Arc::clone(self.ceiling()),
+            self.0.compact_at_bytes,
+            self.0.pinned_bytes_max,
+        );
         let inner = self.lock();
         log.lock().vote = inner.vote;
         log.lock().purged = inner.last_id();
@@ -286,6 +337,7 @@ impl<S: StateMachine> Log<S> {
         let dropped = inner.count_before(last.index() + 1);
         let dropped = inner.entries.drain(..dropped).collect();
         inner.subtract_bytes(&dropped);
+        self.0.share.record(inner.bytes);
         // Pins may have made the log much longer than usual.
         let kept = inner.entries.len();
         if inner.entries.capacity() > 4 * kept {
@@ -365,8 +417,9 @@ impl<S: StateMachine> Log<S> {
     pub(super) fn plan_purge(&self, bytes: usize, applied: u64, extra: usize) -> Option<u64> {
         let mut inner = self.lock();
         let pinned = inner.pins.first().map(|(from, _)| *from);
+        let pinned_max = self.0.pinned_bytes_max.saturating_add(extra);
         let pinned =
-            pinned.filter(|_| inner.bytes <= self.0.pinned_bytes_max.saturating_add(extra));
+            pinned.filter(|_| inner.bytes <= pinned_max.min(self.0.share.pinned_bytes_max()));
         let end = pinned.map_or(applied + 1, |from| from.min(applied + 1));
         let mut left = inner.bytes;
         let mut kept_from = inner.first_index();
@@ -439,9 +492,7 @@ impl<S: StateMachine> Drop for LogPin<S> {
         let mut inner = self.log.lock();
         inner.pins.remove(&self.key);
         // Without further writes, no append would signal that compaction is due.
-        if inner.bytes >= self.log.0.compact_at_bytes {
-            self.log.0.compaction_due.notify_one();
-        }
+        self.log.note_size(inner.bytes);
     }
 }
 
@@ -563,9 +614,7 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
         } else {
             done.io_completed(Ok(()));
         }
-        if inner.bytes >= self.0.compact_at_bytes {
-            self.0.compaction_due.notify_one();
-        }
+        self.note_size(inner.bytes);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
-use trandb_database::task;
+use trandb_database::{ceiling::Pressure, task};
 
 use crate::group::{Role, StateMachine};
 
@@ -11,6 +11,9 @@ use super::Inner;
 
 /// Pause between two compactions.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
+
+/// The same near the memory ceiling. A follower can receive megabytes in the usual pause.
+const URGENT_COMPACTION_PAUSE: Duration = Duration::from_millis(2);
 
 impl<S: StateMachine> Inner<S> {
     /// The bytes by which the state lets the log exceed its usual limits.
@@ -48,12 +51,19 @@ impl<S: StateMachine> Inner<S> {
 pub(super) async fn compact_log_when_due<S: StateMachine>(inner: Arc<Inner<S>>) {
     loop {
         inner.log.wait_compaction_due().await;
-        let compacted = inner.compact_log(inner.log_retain_bytes).await;
+        let compacted = inner
+            .compact_log(inner.log.retained_bytes(inner.log_retain_bytes))
+            .await;
         if compacted.is_none() || inner.status().role == Role::Stopped {
             return;
         }
         // While many entries are still unapplied, every append signals that compaction is due.
-        tokio::time::sleep(COMPACTION_PAUSE).await;
+        let pause = if inner.log.ceiling().pressure() >= Pressure::Refusing {
+            URGENT_COMPACTION_PAUSE
+        } else {
+            COMPACTION_PAUSE
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 

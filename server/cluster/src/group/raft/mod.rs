@@ -354,6 +354,11 @@ impl<S: StateMachine> RaftGroup<S> {
             .ok()
     }
 
+    /// Compacts the log in the background if it exceeds its share of the memory.
+    pub(crate) fn shed_log(&self) {
+        self.inner.log.check_size();
+    }
+
     /// The reason why this replica has lately failed to receive a snapshot, if it has received none since.
     pub(crate) fn receive_failure(&self) -> Option<String> {
         self.inner.receive_failure.recent()

@@ -34,7 +34,11 @@ impl<S: StateMachine> ReplicaState<S> {
             group,
             epoch,
             id,
-            log: Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max),
+            log: Log::under(
+                Arc::clone(&settings.ceiling),
+                settings.log_compact_at_bytes,
+                settings.log_pinned_bytes_max,
+            ),
             machine: StateMachineStore::new(state),
         }
     }

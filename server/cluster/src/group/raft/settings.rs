@@ -1,8 +1,9 @@
 //! Timing and limits of a replica.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
+use trandb_database::ceiling::Ceiling;
 
 use crate::{
     ids::GroupId,
@@ -13,7 +14,7 @@ use crate::{
 };
 
 /// Timing and limits of a replica. All replicas of a group should have the same settings.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Settings {
     /// Interval of the leader's heartbeats. It is rounded to the [grid](trandb_database::task::sleep_coalesced) of 100 ms.
     /// A group without new entries and without a lease doubles it.
@@ -24,6 +25,8 @@ pub struct Settings {
     pub election_max: Duration,
     /// Whether the replica, as the leader, holds a [lease](super::Leadership::has_lease). May differ between replicas.
     pub read_lease: bool,
+    /// The memory ceiling of the node. It may lower the sizes of the log.
+    pub ceiling: Arc<Ceiling>,
     /// Log size at which compaction starts, in bytes. Changed only by tests.
     pub log_compact_at_bytes: usize,
     /// Applied entries that a compaction keeps, in bytes. Changed only by tests.
@@ -43,6 +46,7 @@ impl Default for Settings {
             election_min: Duration::from_millis(250),
             election_max: Duration::from_millis(500),
             read_lease: false,
+            ceiling: Arc::default(),
             log_compact_at_bytes: LOG_COMPACT_AT_BYTES,
             log_retain_bytes: LOG_RETAIN_BYTES,
             log_pinned_bytes_max: LOG_PINNED_BYTES_MAX,

@@ -16,7 +16,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
-use trandb_database::task::run_blocking;
+use trandb_database::{ceiling::Pressure, task::run_blocking};
 
 use super::{
     Inner,
@@ -157,6 +157,14 @@ pub(super) async fn receive_chunk<S: StateMachine>(
             // Dropping millions of entries takes a while.
             run_blocking(move || drop(receiving)).await;
             return Ok(ChunkResponse::LacksMemory);
+        }
+        Ok(None) if inner.log.ceiling().pressure() == Pressure::Critical => {
+            note_failure(
+                inner,
+                "the copy does not fit below the memory ceiling".to_owned(),
+            );
+            run_blocking(move || drop(receiving)).await;
+            return Ok(ChunkResponse::Rejected);
         }
         Ok(None) => {
             receiving.next_chunk += 1;

@@ -90,6 +90,7 @@ impl LocalHealth {
             leads,
             declined: self.incoming.declined(),
             transfers: self.transfers.borrow().clone(),
+            headroom: Some(self.memory.budget.ceiling().headroom()),
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),

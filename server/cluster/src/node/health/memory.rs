@@ -8,8 +8,9 @@ use std::{
     },
 };
 
-use trandb_database::memory::MemoryBudget;
+use trandb_database::{ceiling::Ceiling, memory::MemoryBudget};
 
+use super::headroom::Headrooms;
 use crate::{ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
@@ -22,9 +23,9 @@ pub(crate) struct LocalMemory {
 
 impl LocalMemory {
     /// Creates the account of a node with `limit` bytes, all of them free.
-    pub(crate) fn new(limit: u64) -> Self {
+    pub(crate) fn new(ceiling: Arc<Ceiling>, limit: u64) -> Self {
         Self {
-            budget: Arc::new(MemoryBudget::new(limit)),
+            budget: Arc::new(MemoryBudget::under(ceiling, limit)),
             reserved: AtomicU64::new(0),
         }
     }
@@ -41,7 +42,7 @@ impl LocalMemory {
     /// Memory of this node's shards, the reserved part included.
     pub(crate) fn usage(&self) -> MemoryUsage {
         MemoryUsage {
-            limit: self.budget.limit(),
+            limit: self.budget.effective_limit(),
             used: self.stored() + self.reserved.load(Ordering::Relaxed),
         }
     }
@@ -52,6 +53,7 @@ impl LocalMemory {
 pub(crate) struct PeerMemory {
     by_node: Mutex<BTreeMap<NodeId, MemoryUsage>>,
     least_available: AtomicU64,
+    pub(crate) headrooms: Headrooms,
     /// The peers whose budgets for outcomes are full.
     full_outcomes: Mutex<BTreeSet<NodeId>>,
 }
@@ -61,6 +63,7 @@ impl Default for PeerMemory {
         Self {
             by_node: Mutex::default(),
             least_available: AtomicU64::new(u64::MAX),
+            headrooms: Headrooms::default(),
             full_outcomes: Mutex::default(),
         }
     }

@@ -4,6 +4,7 @@
 
 pub(super) mod clock_sync;
 pub(super) mod failure_detector;
+pub(super) mod headroom;
 pub(super) mod lag_detector;
 pub(super) mod liveness;
 pub(super) mod local_health;

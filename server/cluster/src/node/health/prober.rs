@@ -86,10 +86,11 @@ impl Probe {
 impl Prober {
     pub(crate) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
+            let stored = self.local_health.memory.stored();
             let probes = self.probe(self.groups.other_nodes()).await;
             self.update_protocol(&probes).await;
             let now = Instant::now();
-            self.record(now, &probes);
+            self.record(now, &probes, stored);
             liveness::update_map(&self.groups, self.detector.liveness(now)).await;
             self.retire_departed().await;
             self.update_map(probes).await;
@@ -138,11 +139,13 @@ impl Prober {
                     report,
                     obstacles,
                     transfers,
+                    headroom,
                 )) => (
                     Some(*response),
                     Some(HealthReport {
                         obstacles,
                         transfers,
+                        headroom,
                         ..report
                     }),
                 ),
@@ -217,8 +220,8 @@ impl Prober {
         unknown.map(|addr| Address { node, addr }).collect()
     }
 
-    /// Records one round of probes that ended at `now`.
-    fn record(&mut self, now: Instant, probes: &[Probe]) {
+    /// Records one round of probes that ended at `now`. This node held `stored` bytes when the round began.
+    fn record(&mut self, now: Instant, probes: &[Probe], stored: u64) {
         let health = || {
             probes
                 .iter()
@@ -230,6 +233,13 @@ impl Prober {
         self.local_health.suspects.send_replace(suspects.clone());
         let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
         self.peer_memory.update(memory, &suspects);
+        let headroom = |probe: &Probe| Some((probe.to.node, probe.report.as_ref()?.headroom?));
+        let headrooms = probes.iter().filter_map(headroom);
+        let is_late =
+            |node| !suspects.contains(&node) && probes.iter().any(|probe| probe.to.node == node);
+        self.peer_memory
+            .headrooms
+            .update(headrooms, stored, is_late);
         let has_full_outcomes = |probe: &&Probe| {
             let report = probe.report.as_ref();
             report.is_some_and(|report| report.obstacles.has_full_outcomes)

@@ -70,12 +70,14 @@ impl ProblemKind {
         match self {
             Self::DiskStalled => "Check the disk of its --data-dir, or replace the node.",
             Self::DiskFull => "Free space on the disk of its --data-dir, or delete keys.",
-            Self::MemoryFull => "Delete keys, or raise --memory-limit.",
+            Self::MemoryFull => "Delete keys, or give it more memory and raise --memory-limit.",
             Self::ShardsDeclined(_) => "Add a node, raise --memory-limit, or delete keys.",
             Self::RemovedVoterDown => {
                 "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`."
             }
-            Self::CopyFails(..) => "Free space on the disk of its --data-dir, or enlarge it.",
+            Self::CopyFails(..) => {
+                "Free space on the disk of its --data-dir, or enlarge the disk or the memory."
+            }
             Self::CutOff(_) => "Check the network between the two nodes, and their certificates.",
             Self::ReplicaLags(_) => {
                 "Stop no other node yet. If it lasts, check its disk, CPU and network, or lower the load."
@@ -133,7 +135,7 @@ impl fmt::Display for ProblemKind {
                 f.write_str("it was removed and does not respond, but still has a vote")
             }
             Self::OutcomesFull => f.write_str(
-                "its budget for outcomes is full, so its busiest shards refuse writes with an id",
+                "its budget for outcomes or its memory is full, so its busiest shards refuse writes with an id",
             ),
             Self::CutOff(other) => write!(f, "no contact with {other}, which is running"),
             Self::ReplicaLags(shard) => write!(

@@ -27,6 +27,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply},
     group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
     ids::{Epoch, NodeId},
+    limits::REPLICA_BYTES,
     limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
     node::{
         health::peer_health::PeerHealth,
@@ -153,8 +154,11 @@ impl Admin {
         let admission = &self.local_shards.admission;
         let mut memory = admission.peer_memory.all();
         memory.insert(self.groups.node, admission.local_memory.usage());
+        let own = admission.local_memory.budget.ceiling().headroom();
+        let headrooms = admission.peer_memory.headrooms.all();
+        let headroom = |node| headrooms.get(&node).map_or(own, |it| it.reported);
         let sizes = self.uneven_shard_bytes(&map);
-        if let Some(error) = find_short_of_memory(&map, count, &memory, sizes) {
+        if let Some(error) = find_short_of_memory(&map, count, &memory, headroom, sizes) {
             return AdminReply::Failed(error);
         }
         let change = match self.absent_members().await {
@@ -378,8 +382,8 @@ async fn newest_map(groups: &Groups) -> Result<ClusterMap, AdminReply> {
     }
 }
 
-/// Finds a member that would exceed its limit on the way to `target` shards. Without `sizes` the keys are taken to be
-/// spread evenly.
+/// Finds a member that would exceed its limit or its ceiling on the way to `target` shards. Without `sizes` the keys are
+/// taken to be spread evenly.
 #[expect(
     clippy::cast_precision_loss,
     clippy::cast_possible_truncation,
@@ -390,6 +394,7 @@ fn find_short_of_memory(
     map: &ClusterMap,
     target: NonZeroU16,
     memory: &BTreeMap<NodeId, MemoryUsage>,
+    headroom: impl Fn(NodeId) -> u64,
     sizes: Option<Vec<u64>>,
 ) -> Option<AdminError> {
     if target <= map.target_shard_count() {
@@ -407,9 +412,16 @@ fn find_short_of_memory(
         .map(|(_, (held, _), usage)| (held, usage.used as f64))
         .unzip();
     let data_bytes = used.iter().sum::<f64>() / held.iter().sum::<f64>();
+    let new_shards = u64::from(target.get() - map.target_shard_count().get());
     nodes().find_map(|(node, (_, peak), usage)| {
-        let (needed, limit) = ((peak * data_bytes) as u64, usage.limit);
-        (needed > limit).then(|| AdminError::LacksMemory {
+        let data = (peak * data_bytes) as u64;
+        let below_ceiling = (
+            data + new_shards * REPLICA_BYTES,
+            usage.used + headroom(node),
+        );
+        let mut bounds = [(data, usage.limit), below_ceiling].into_iter();
+        let (needed, limit) = bounds.find(|(needed, limit)| needed > limit)?;
+        Some(AdminError::LacksMemory {
             member: node_name(map, node),
             needed,
             limit,

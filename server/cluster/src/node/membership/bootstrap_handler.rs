@@ -61,7 +61,8 @@ impl BootstrapHandler {
                 let has_transfers =
                     groups.is_some_and(|it| it.map(ClusterMap::protocol) >= CLUSTER_EPOCHS);
                 match groups.map(|groups| self.health.report(groups)) {
-                    Some(report) if has_transfers && !report.transfers.is_empty() => {
+                    Some(report) if has_transfers => {
+                        let headroom = report.headroom;
                         let (obstacles, transfers) =
                             (report.obstacles.clone(), report.transfers.clone());
                         BootstrapResponse::ProbedWithTransfers(
@@ -69,6 +70,7 @@ impl BootstrapHandler {
                             report,
                             obstacles,
                             transfers,
+                            headroom,
                         )
                     }
                     Some(report) => {

@@ -107,7 +107,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_moves_share_the_free_memory() {
-        let (incoming, memory) = (IncomingShards::default(), LocalMemory::new(1_600));
+        let (incoming, memory) = (
+            IncomingShards::default(),
+            LocalMemory::new(std::sync::Arc::default(), 1_600),
+        );
         store(&memory, 500);
         let reserve = |shard, bytes| incoming.reserve((ShardId(shard), bytes), &memory, |_| 0);
         assert!(reserve(0, 700));

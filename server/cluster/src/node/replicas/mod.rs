@@ -11,6 +11,7 @@ pub(super) mod incoming_shards;
 pub(super) mod known_layout;
 pub(super) mod replica;
 pub(super) mod retirement;
+pub(super) mod shedding;
 pub(super) mod slot;
 pub(super) mod snapshot_scheduler;
 pub(super) mod steady_clock;

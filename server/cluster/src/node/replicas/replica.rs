@@ -16,8 +16,8 @@ use crate::{
     node::health::memory::LocalMemory,
 };
 
-/// A replica of up to this fraction of the memory limit stays until its copy is complete, even beyond the limit. Its
-/// vote is worth more than its memory.
+/// A replica of up to this fraction of the memory limit stays until its copy is complete, even beyond the limit,
+/// though not beyond the ceiling. Its vote is worth more than its memory.
 const SMALL_REPLICA_DIVISOR: u64 = 4;
 
 /// The state machine of a shard's group.
@@ -169,6 +169,11 @@ impl Replica {
             }
             None => change(&mut self.shard),
         }
+    }
+
+    /// Drops the old values that exceed their budget.
+    pub(crate) fn shed(&mut self) {
+        self.track_memory(Shard::shed_old_values);
     }
 
     /// Frees the memory of a stopped replica and wakes the requests that wait for its locks.
@@ -336,7 +341,9 @@ impl StateMachine for Replica {
 
     fn leaves_no_room_for(&self, restorer: &ReplicaRestorer) -> bool {
         let is_large = |context: &ReplicaContext| {
-            self.data_bytes() > context.memory.budget.limit() / SMALL_REPLICA_DIVISOR
+            let budget = &context.memory.budget;
+            self.data_bytes() > budget.limit() / SMALL_REPLICA_DIVISOR
+                || budget.ceiling().headroom() == 0
         };
         restorer.is_short_of_memory() && self.context.as_ref().is_some_and(is_large)
     }
@@ -352,7 +359,7 @@ mod tests {
     use super::*;
 
     fn memory(limit: u64) -> Arc<LocalMemory> {
-        Arc::new(LocalMemory::new(limit))
+        Arc::new(LocalMemory::new(Arc::default(), limit))
     }
 
     fn replica(memory: &Arc<LocalMemory>) -> Replica {

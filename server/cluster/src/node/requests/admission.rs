@@ -3,12 +3,14 @@
 //! A follower cannot refuse what its leader has replicated. So the leader refuses a write if any
 //! voter of the shard lacks the memory for it: a voter may hold more shards than the leader, or
 //! have a lower limit. The leader learns the free memory of its peers once a second, so writes in
-//! between may still exceed it. Unresponsive peers do not block writes.
+//! between may still exceed a peer's memory limit, but not its [headroom](crate::node::health::headroom). Unresponsive peers do not block writes.
 
 use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
-use trandb_database::{log_space::reserve_divisor, memory::MemoryReport};
+use trandb_database::{
+    ceiling::COPIES_PER_REQUEST, log_space::reserve_divisor, memory::MemoryReport,
+};
 use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
@@ -16,8 +18,12 @@ use super::shard_request::{RequestError, RouteError};
 use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine as _},
     ids::NodeId,
+    limits::FORWARD_WINDOW_FROM_BYTES,
     node::{
-        health::memory::{LocalMemory, PeerMemory},
+        health::{
+            headroom::Headroom,
+            memory::{LocalMemory, PeerMemory},
+        },
         replicas::replica::Replica,
     },
     node_health::MemoryUsage,
@@ -81,28 +87,46 @@ impl AdmissionControl {
     ) -> Result<(), RouteError> {
         let local = self.local_memory.usage();
         let available = local.available().min(self.peer_memory.least_available());
+        let (stored, copies) = (self.local_memory.stored(), copy_bytes(command));
+        let own_headroom = self.local_memory.budget.ceiling().headroom();
+        let headroom = own_headroom.min(self.peer_memory.headrooms.least().left(stored));
+        let fits = |growth: u64| growth <= available && growth.max(copies) <= headroom;
         // The exact growth takes a lookup, so an upper bound comes first.
-        if Shard::growth_max(command) <= available {
+        if fits(Shard::growth_max(command)) {
             return Ok(());
         }
         let growth = group.read_with(|replica| replica.shard().growth(command));
-        if growth <= available {
+        if fits(growth) {
             return Ok(());
         }
         let status = group.status();
         let is_voter = |node| status.membership.is_voter(node);
-        let full = if growth > local.available() {
-            local
-        } else if let Some(full) = self.peer_memory.find_full(growth, is_voter) {
-            full
-        } else {
-            return Ok(());
+        let is_short = |(node, headroom): (NodeId, Headroom)| {
+            is_voter(node) && growth.max(copies) > headroom.left(stored)
+        };
+        let full = (growth > local.available()).then_some(local);
+        let error = match full.or_else(|| self.peer_memory.find_full(growth, is_voter)) {
+            Some(MemoryUsage { limit, used }) => RequestError::MemoryFull { limit, used },
+            // Other requests may end, and the next reports may show more room.
+            None if copies > own_headroom
+                || self.peer_memory.headrooms.all().into_iter().any(is_short) =>
+            {
+                RequestError::Overloaded
+            }
+            None => return Ok(()),
         };
         // Only the leader knows the current voters.
         if status.role != Role::Leader {
             return Err(RouteError::NotLeader(group.leader()));
         }
-        let MemoryUsage { limit, used } = full;
-        Err(RouteError::Failed(RequestError::MemoryFull { limit, used }))
+        Err(RouteError::Failed(error))
+    }
+}
+
+/// The memory that each voter needs while it replicates `command`, in bytes. The margin covers small commands.
+fn copy_bytes(command: &Command) -> u64 {
+    match Shard::command_bytes(command) {
+        ..FORWARD_WINDOW_FROM_BYTES => 0,
+        bytes => bytes as u64 * COPIES_PER_REQUEST,
     }
 }

@@ -163,8 +163,8 @@ impl Run<'_> {
             .local_shards
             .health
             .memory
-            .usage()
-            .limit;
+            .budget
+            .limit();
         let outcome_budget = outcome_bytes(memory_limit, split.child.modulus);
         let begin = SplitCommand::Begin {
             attempt,

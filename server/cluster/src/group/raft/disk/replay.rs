@@ -147,9 +147,12 @@ impl<S: StateMachine> Replay<S> {
         let entries = log.entries(unapplied, committed.next_index());
         machine.replay(&entries);
         if let Some(applied) = entries.last()
-            && log.bytes() >= self.settings.log_compact_at_bytes
-            && let Some(last) =
-                log.plan_purge(self.settings.log_retain_bytes, applied.log_id.index(), 0)
+            && log.bytes() >= log.compact_at_bytes()
+            && let Some(last) = log.plan_purge(
+                log.retained_bytes(self.settings.log_retain_bytes),
+                applied.log_id.index(),
+                0,
+            )
             && let Some(last) = log.entries(last, last + 1).first()
         {
             log.purge_through(last.log_id);
