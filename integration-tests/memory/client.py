@@ -2,6 +2,7 @@
 
 import json
 import random
+import select
 import socket
 import time
 from collections.abc import Collection
@@ -30,6 +31,12 @@ class Reply:
     @property
     def ok(self) -> bool:
         return self.kind == "ok"
+
+
+def _is_readable(connection: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(connection, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 class Client:
@@ -64,6 +71,9 @@ class Client:
     def send(self, method: str, path: str, body: bytes = b"", length: int | None = None) -> None:
         """Sends a request. With a `length`, the caller sends the rest of the body."""
         self._trial.sleep(0)
+        # A server that is short of memory closes idle connections.
+        if self.socket and _is_readable(self.socket):
+            self.close()
         if not (self._connection and self.socket and (self._only_node or self._node.is_serving)):
             self.close()
             self._node: Node = self._only_node or random.choice([node for node in self._trial.nodes if node.is_serving])
@@ -131,7 +141,8 @@ class Client:
     def _judge_closing(self, error: Exception) -> Reply:
         self.close()
         was_stopped = self._node.stops != self._stops or not self._node.is_serving
-        if was_stopped or (self._is_new and time.monotonic() < self._trial.crowded_until):
+        is_crowded = time.monotonic() < self._trial.crowded_until
+        if was_stopped or (is_crowded and (self._is_new or isinstance(error, ConnectionError))):
             return self._count("closed")
         raise Failure(f"{self._request} got no response: {error!r}")
 

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trandb_common::{
     Key, Update,
     limits::{KEY_BYTES_MAX, LOCK_WAIT_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
-    predicate::Predicates,
+    predicate::{Predicates, RangeRead},
 };
 use trandb_database::{
     Database, Shards,
@@ -146,25 +146,32 @@ impl<'a> Demand<'a> {
         self.reads.iter().chain(self.appended_keys())
     }
 
-    /// An upper bound of the rows that its ranges return now, in bytes. Asks the shards for the ranges without a limit.
+    /// An upper bound of the rows that its ranges return now, in bytes. A single page counts as full, and other ranges
+    /// are measured.
     pub(crate) async fn range_bytes_max<S: Shards>(self, database: &Database<S>) -> u64 {
-        let Some((body, all)) = self.body.and_then(|body| Some((body, body.predicates()?))) else {
+        let reads = self.body.and_then(ValidTransaction::predicates).into_iter();
+        let reads = reads.flat_map(|all| all.range_reads.iter().cloned());
+        let (pages, whole): (Vec<_>, _) = reads.partition(|read| read.limit.is_some());
+        let mut of_pages = (pages.len() * VALUE_BYTES_MAX) as u64;
+        if pages.len() > 1 {
+            of_pages = of_pages.min(self.measure(database, pages).await);
+        }
+        of_pages + self.measure(database, whole).await
+    }
+
+    /// The size of the rows in the ranges of `reads`, whatever their limits, in bytes.
+    async fn measure<S: Shards>(self, database: &Database<S>, mut reads: Vec<RangeRead>) -> u64 {
+        let Some(body) = self.body.filter(|_| !reads.is_empty()) else {
             return 0;
         };
-        let pages = all
-            .range_reads
-            .iter()
-            .filter(|read| read.limit.is_some())
-            .count();
-        let of_pages = (pages * VALUE_BYTES_MAX) as u64;
-        if pages == all.range_reads.len() {
-            return of_pages;
+        for read in &mut reads {
+            read.limit = None;
         }
-        let mut reads = Predicates::default();
-        reads.range_reads.clone_from(&all.range_reads);
+        let mut predicates = Predicates::default();
+        predicates.range_reads = reads;
         let query = Query::Measure {
             keys: Vec::new(),
-            predicates: Arc::new(reads),
+            predicates: Arc::new(predicates),
             now: LogTime::default(),
         };
         let (shards, deadline) = (database.shards(), Instant::now() + LOCK_WAIT_MAX);
@@ -175,7 +182,7 @@ impl<'a> Demand<'a> {
             // A shard that does not respond returns no rows either.
             _ => 0,
         };
-        of_pages + parts.into_iter().map(bytes).sum::<u64>()
+        parts.into_iter().map(bytes).sum()
     }
 
     /// Whether a shard of the request does not respond.

@@ -17,11 +17,13 @@ use http::{
 use trandb_common::{ErrorCode, limits::FULL_WATCHES_MAX};
 use trandb_database::{
     PresentKeys, Shards,
+    ceiling::Pressure,
     clock::wall_clock,
     watch::{FullWatcher, Selection, WatchError, Watcher, parse_cursor},
 };
 use trandb_engine::Cursor;
 use trandb_http::{
+    connection::FEW_CONNECTIONS,
     event_chunks::Chunk,
     in_flight::PageTurn,
     rejection::Rejection,
@@ -155,7 +157,14 @@ fn requested_cursor(headers: &HeaderMap, after: Option<&str>) -> Result<Option<C
 fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
     let connections = inner.settings.limits.connections_max;
     let limit = connections - connections / RESERVED_CONNECTIONS_DIVISOR;
-    if inner.database.watches().count() < limit {
+    let count = inner.database.watches().count();
+    if count >= FEW_CONNECTIONS && inner.in_flight.ceiling().pressure() >= Pressure::Refusing {
+        return Err(Rejection::new(
+            ErrorCode::Overloaded,
+            "The server is too near its memory ceiling for more watchers. Try another node, or give it more memory.",
+        ));
+    }
+    if count < limit {
         return Ok(());
     }
     let detail = format!(

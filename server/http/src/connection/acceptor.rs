@@ -9,6 +9,7 @@ use tokio::{
 };
 use tokio_util::either::Either;
 use tracing::{debug, warn};
+use trandb_database::ceiling::Pressure;
 use trandb_security::tls::HANDSHAKE_TIMEOUT;
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
     probation::Probation,
     request_filter::RequestFilter,
     serve_connection,
-    shedding::{LateConnections, Sheddable},
+    shedding::{FEW_CONNECTIONS, Sheddable},
     shutdown::ShutdownSignal,
     state::ConnectionState,
 };
@@ -32,7 +33,6 @@ pub(super) struct Acceptor<S> {
     settings: Settings,
     /// Permits for further connections within the limit.
     permits: Arc<Semaphore>,
-    late: LateConnections,
     http2_limits: RequestLimits,
     overflow: Overflow,
     probation: Probation,
@@ -48,7 +48,6 @@ impl<S: Service> Acceptor<S> {
             app,
             filter: RequestFilter::new(&settings.allowed_hosts, is_loopback),
             permits: Arc::new(Semaphore::new(settings.connections_max)),
-            late: LateConnections::default(),
             http2_limits: RequestLimits::new(settings.connections_max),
             overflow: Overflow::for_limit(settings.connections_max),
             probation: Probation::default(),
@@ -103,21 +102,17 @@ impl<S: Service> Acceptor<S> {
             (self.app.clone(), self.settings.clone(), self.filter.clone());
         filter.client = Some(client);
         let (state, limits) = (ConnectionState::default(), self.http2_limits.clone());
-        let late = self.late.admit(app.in_flight().ceiling());
+        let is_overfull = app.in_flight().ceiling().pressure() >= Pressure::Overfull;
+        let has_memory = !is_overfull || self.open_connections() < FEW_CONNECTIONS;
         let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let restrict = if permit.is_ok() {
-            RequestFilter::essentials_only
-        } else {
-            RequestFilter::health_only
-        };
-        let (Ok(permit), Ok(late)) = (permit, late) else {
+        let Some(permit) = permit.ok().filter(|_| has_memory) else {
             app.metrics().connection_refused();
             settings.header_timeout = settings.header_timeout.min(overflow::HEADER_TIMEOUT);
             let served = serve_socket(
                 stream,
                 app,
                 settings,
-                restrict(&filter),
+                filter.health_only(),
                 state,
                 limits,
                 None,
@@ -125,7 +120,7 @@ impl<S: Service> Acceptor<S> {
             self.overflow.spawn(async { log_failure(served.await) });
             return false;
         };
-        let open = (permit, late, app.metrics().track_connection());
+        let open = (permit, app.metrics().track_connection());
         let drain = drain.map(watch::Sender::subscribe);
         let served = serve_socket(stream, app, settings, filter, state.clone(), limits, drain);
         let task = tokio::spawn(async {

@@ -37,7 +37,6 @@ use tokio_io_timeout::TimeoutWriter;
 use tracing::info;
 use trandb_database::ceiling::Pressure;
 
-pub use self::open_files::clamp_connections;
 use self::{
     acceptor::Acceptor,
     coalesce::Coalesce,
@@ -47,6 +46,7 @@ use self::{
     shutdown::ShutdownSignal,
     state::{ConnectionState, TrackedBody},
 };
+pub use self::{open_files::clamp_connections, shedding::FEW_CONNECTIONS};
 use crate::{Arrival, Phase, ResponseBody, ResponseFuture, ResponseLost, Service};
 
 /// During shutdown an idle connection stays open this long for one last request, whose response carries
@@ -99,10 +99,15 @@ pub async fn serve<S: Service>(
         sleep(drain_delay).await;
         app.enter(Phase::Draining);
     });
+    let mut shedding = pin!(shedding::close_during_shortages(
+        app.in_flight().ceiling(),
+        &drain
+    ));
     loop {
         tokio::select! {
             biased;
             () = &mut stop => break,
+            () = &mut shedding => {}
             () = acceptor.accept(Some(&drain)) => {}
         }
     }
@@ -287,7 +292,7 @@ impl<S: Service> hyper::service::Service<Request<Incoming>> for ConnectionServic
         let Self { app, state, .. } = self;
         state.stop_awaiting_head();
         state.set_handling(true);
-        // A connection keeps the buffers that its requests have needed.
+        // The next round of closing would come too late.
         if app.in_flight().ceiling().pressure() >= Pressure::Overfull {
             state.begin_close();
         }

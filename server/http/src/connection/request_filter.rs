@@ -35,8 +35,6 @@ pub(super) struct RequestFilter {
     /// The latest `Host` that has passed [`allows_host`](Self::allows_host).
     known_host: Option<Box<[u8]>>,
     health_only: bool,
-    /// Whether the requests that are [essential](is_essential) pass too.
-    passes_essentials: bool,
     pub(super) missing: Option<Missing>,
     /// The remote address, for the audit log.
     pub(super) client: Option<SocketAddr>,
@@ -64,7 +62,6 @@ impl RequestFilter {
             },
             known_host: None,
             health_only: false,
-            passes_essentials: false,
             missing: None,
             client: None,
         }
@@ -75,14 +72,6 @@ impl RequestFilter {
         Self {
             health_only: true,
             ..self.clone()
-        }
-    }
-
-    /// Returns the filter for a connection that the server lacks the memory to keep.
-    pub(super) fn essentials_only(&self) -> Self {
-        Self {
-            passes_essentials: true,
-            ..self.health_only()
         }
     }
 
@@ -141,10 +130,7 @@ impl RequestFilter {
                  stored. This request changed nothing.",
             ));
         }
-        let passes = !self.health_only
-            || is_health_path(head.uri.path())
-            || (self.passes_essentials && is_essential(head));
-        (!passes).then(overloaded)
+        (self.health_only && !is_health_path(head.uri.path())).then(overloaded)
     }
 
     /// Returns whether a request with this single `Host` passes the host check.
@@ -219,15 +205,6 @@ fn host_not_allowed(name: &str) -> Problem {
              localhost, or start the server with --allowed-hosts {name}."
         ),
     )
-}
-
-/// Whether a request is a read, a delete, a renewal or an operator's command. A stream would outlast its connection.
-fn is_essential(head: &request::Parts) -> bool {
-    let path = head.uri.path();
-    let is_stream = ["/watch", "/backup"].contains(&path);
-    (matches!(head.method.as_str(), "GET" | "HEAD" | "DELETE") && !is_stream)
-        || path.starts_with("/cluster/")
-        || (path.starts_with("/sessions/") && path.ends_with("/renew"))
 }
 
 fn overloaded() -> Problem {
@@ -367,13 +344,6 @@ mod tests {
     fn overflow_connections_serve_only_health() {
         let filter = RequestFilter::new(&[], false).health_only();
         let statuses = ["/livez", "/keys/a"].map(|path| status(&filter, path, &[("host", "h")]));
-        assert_eq!(statuses, [200, 503]);
-    }
-
-    #[test]
-    fn shortage_of_memory_leaves_reads_but_no_streams() {
-        let filter = RequestFilter::new(&[], false).essentials_only();
-        let statuses = ["/keys/a", "/watch"].map(|path| status(&filter, path, &[("host", "h")]));
         assert_eq!(statuses, [200, 503]);
     }
 

@@ -1,48 +1,43 @@
 //! The measures that keep connections below the memory ceiling.
+//!
+//! A connection keeps the buffers that its requests have needed. So a server that is short of memory closes its
+//! connections as it would for a shutdown, and clients open new ones when they need them.
 
 use std::{
     io,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError},
+    sync::watch,
+    time::sleep,
 };
 use trandb_database::ceiling::{Ceiling, Pressure};
 
-/// The new connections that may be open while the memory is short. Further ones serve a single request.
-const LATE_CONNECTIONS_MAX: usize = 64;
+/// This many connections may stay open whatever the pressure.
+pub const FEW_CONNECTIONS: usize = 64;
+
+/// The pause after connections were told to close.
+const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most that one read returns while the memory is short, in bytes. hyper enlarges the buffer of a connection
 /// whenever a read fills its 8 KiB, and keeps that size.
 const READ_BYTES_MAX: usize = 8 * 1024 - 1;
 
-/// The permits for connections that are accepted during the current shortage of memory.
-#[derive(Debug, Default)]
-pub(super) struct LateConnections(Option<Arc<Semaphore>>);
-
-impl LateConnections {
-    /// Admits a connection. It needs a permit only during a shortage.
-    pub(super) fn admit(
-        &mut self,
-        ceiling: &Ceiling,
-    ) -> Result<Option<OwnedSemaphorePermit>, TryAcquireError> {
-        match ceiling.pressure() {
-            Pressure::Normal => {
-                self.0 = None;
-                Ok(None)
-            }
-            // The pressure often changes between this level and the next, which must not renew the permits.
-            Pressure::Shedding => Ok(None),
-            _ => {
-                let permits = self
-                    .0
-                    .get_or_insert_with(|| Arc::new(Semaphore::new(LATE_CONNECTIONS_MAX)));
-                Arc::clone(permits).try_acquire_owned().map(Some)
-            }
+/// Tells all open connections to close after their requests, whenever the memory is short and they are many. Each
+/// connection holds a receiver of `drain`. Never returns.
+pub(super) async fn close_during_shortages(ceiling: &Ceiling, drain: &watch::Sender<()>) {
+    loop {
+        ceiling.reached(Pressure::Refusing).await;
+        if drain.receiver_count() > FEW_CONNECTIONS {
+            drain.send_replace(());
+            sleep(CLOSE_INTERVAL).await;
+        } else {
+            sleep(CLOSE_INTERVAL / 20).await;
         }
     }
 }
@@ -137,21 +132,23 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn shortage_admits_few_connections() {
-        let (ceiling, mut late) = (Ceiling::at(1 << 30), LateConnections::default());
-        let mut open = Vec::new();
-        for (pressure, admitted) in [
-            (Pressure::Refusing, LATE_CONNECTIONS_MAX),
-            (Pressure::Shedding, 100),
-            (Pressure::Refusing, 0),
-            (Pressure::Normal, 100),
-            (Pressure::Critical, LATE_CONNECTIONS_MAX),
+    #[tokio::test(start_paused = true)]
+    async fn shortage_closes_connections_only_if_they_are_many() {
+        for (pressure, count, are_closed) in [
+            (Pressure::Shedding, FEW_CONNECTIONS + 1, false),
+            (Pressure::Refusing, FEW_CONNECTIONS, false),
+            (Pressure::Refusing, FEW_CONNECTIONS + 1, true),
         ] {
+            let (ceiling, drain) = (Ceiling::at(1 << 30), watch::Sender::new(()));
+            let open: Vec<_> = (0..count).map(|_| drain.subscribe()).collect();
             ceiling.record(ceiling.threshold(pressure));
-            let before = open.len();
-            open.extend((0..100).filter_map(|_| late.admit(&ceiling).ok()));
-            assert_eq!(open.len() - before, admitted, "{pressure:?}");
+            let _ = tokio::time::timeout(CLOSE_INTERVAL, close_during_shortages(&ceiling, &drain))
+                .await;
+            assert_eq!(
+                open[0].has_changed().ok(),
+                Some(are_closed),
+                "{pressure:?}, {count}"
+            );
         }
     }
 

@@ -204,7 +204,7 @@ fn permit_counts_until_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn range_without_a_limit_is_measured_near_the_ceiling() {
+async fn ranges_are_measured_near_the_ceiling() {
     let memory = Arc::new(MemoryBudget::new(64 * MIB));
     let database = Database::new(
         LocalShards::new(NonZeroU16::MIN, 1, memory),
@@ -218,11 +218,19 @@ async fn range_without_a_limit_is_measured_near_the_ceiling() {
     let ceiling = Arc::new(Ceiling::at(100 * MIB));
     ceiling.record(ceiling.bytes());
     let in_flight = InFlightBytes::under(ceiling, 64 * MIB);
-    for (prefix, fits) in [("small", true), ("large/", false)] {
+    for (prefix, limits, fits) in [
+        ("small", &[None][..], true),
+        ("large/", &[None], false),
+        ("large/", &[Some(9)], true),
+        ("none", &[Some(1); 4], true),
+        ("large/", &[Some(1); 4], false),
+    ] {
         let mut predicates = Predicates::default();
+        let read =
+            |(at, limit): (_, &_)| RangeRead::new(at, KeyRange::prefix(prefix), *limit, false);
         predicates
             .range_reads
-            .push(RangeRead::new(0, KeyRange::prefix(prefix), None, false));
+            .extend(limits.iter().enumerate().map(read));
         let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates)
             .expect("legal");
         let (mut permit, demand) = (
