@@ -1,5 +1,6 @@
 //! The rules of stale reads: they show only values that were committed before the response, and none that had been
-//! replaced for longer than the reported age.
+//! replaced for longer than the reported age. A transaction is exempt from the second rule: each of its shards applies its
+//! part separately, and late if the coordinator has crashed.
 //!
 //! A single server has no old replica, so there a stale read is judged like any other.
 
@@ -91,7 +92,13 @@ fn was_replaced(row: &Row, time: Duration, history: &History) -> bool {
     };
     let events = history.events.iter().filter(of_key);
     let mut later = events.skip_while(|event| !has_row(event)).skip(1);
-    later.any(|event| cause(event, history).is_some_and(|(write, _)| write.completed.time < time))
+    let is_transaction =
+        |write: &Record| matches!(write.request.call, Call::Commit(_) | Call::DeleteMany(_));
+    // A later write of the key has waited for the transaction, and so counts again.
+    later.any(|event| {
+        cause(event, history)
+            .is_some_and(|(write, _)| write.completed.time < time && !is_transaction(write))
+    })
 }
 
 /// Whether an event has `row`, and its write was sent before the response to `read`.

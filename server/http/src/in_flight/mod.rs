@@ -50,11 +50,14 @@ const RESERVE_DIVISOR: u64 = 2;
 /// A body is small up to this fraction of the limit.
 const SMALL_BODY_DIVISOR: u64 = 1024;
 
-/// An upload of up to this size needs no headroom, in bytes. A transaction that deletes keys usually fits.
+/// An upload of up to this size needs no headroom, in bytes.
 const SMALL_UPLOAD_BYTES: u64 = 64 * 1024;
 
 /// The same under critical pressure.
 const CRITICAL_UPLOAD_BYTES: u64 = 2 * 1024;
+
+/// An upload of up to this size may use the margin like a result, in bytes. The largest transaction of deletes fits.
+const DELETES_UPLOAD_BYTES: u64 = 1280 * 1024;
 
 /// The bytes in flight and their limit.
 #[derive(Debug)]
@@ -225,6 +228,20 @@ impl InFlightBytes {
 
     fn book_result(&self, bytes: u64) -> Option<Booking> {
         Booking::for_result(&self.ceiling, bytes * COPIES_PER_REQUEST)
+    }
+
+    fn book_body(&self, bytes: u64) -> Result<Booking, NoRoom> {
+        if bytes <= DELETES_UPLOAD_BYTES {
+            return self.book_result(bytes).ok_or(NoRoom::Full);
+        }
+        let refusal = |fits_alone| {
+            if fits_alone {
+                NoRoom::Full
+            } else {
+                NoRoom::Ceiling
+            }
+        };
+        Booking::for_body(&self.ceiling, bytes * COPIES_PER_REQUEST).map_err(refusal)
     }
 
     /// The bytes in flight without the estimates.
@@ -411,15 +428,7 @@ impl Permit {
         }
         if size > SMALL_UPLOAD_BYTES {
             self.large().body = None;
-            let booking = Booking::for_body(&self.counter.ceiling, size * COPIES_PER_REQUEST);
-            let refusal = |fits_alone| {
-                if fits_alone {
-                    NoRoom::Full
-                } else {
-                    NoRoom::Ceiling
-                }
-            };
-            self.large().body = Some(booking.map_err(refusal)?);
+            self.large().body = Some(self.counter.book_body(size)?);
         }
         self.try_grow(bytes).then_some(()).ok_or(NoRoom::Full)
     }

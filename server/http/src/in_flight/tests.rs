@@ -184,7 +184,7 @@ fn large_uploads_share_the_headroom() {
     drop(first);
     assert!(upload(3 * MIB).is_ok());
     ceiling.record(100 * MIB);
-    assert!(upload(SMALL_UPLOAD_BYTES).is_ok());
+    assert!(upload(DELETES_UPLOAD_BYTES).is_ok());
     ceiling.record(ceiling.threshold(Pressure::Critical));
     assert!(upload(SMALL_UPLOAD_BYTES).is_err() && upload(100).is_ok());
 }

@@ -416,7 +416,7 @@ fn find_short_of_memory(
     nodes().find_map(|(node, (_, peak), usage)| {
         let data = (peak * data_bytes) as u64;
         let below_ceiling = (
-            data + new_shards * REPLICA_BYTES,
+            data.saturating_add(new_shards * REPLICA_BYTES),
             usage.used + headroom(node),
         );
         let mut bounds = [(data, usage.limit), below_ceiling].into_iter();

@@ -123,10 +123,13 @@ impl AdmissionControl {
     }
 }
 
-/// The memory that each voter needs while it replicates `command`, in bytes. The margin covers small commands.
+/// The memory that each voter needs while it replicates `command`, in bytes. The margin covers small commands,
+/// and those without values, so that deletes go on.
 fn copy_bytes(command: &Command) -> u64 {
     match Shard::command_bytes(command) {
-        ..FORWARD_WINDOW_FROM_BYTES => 0,
-        bytes => bytes as u64 * COPIES_PER_REQUEST,
+        bytes @ FORWARD_WINDOW_FROM_BYTES.. if Shard::writes_values(command) => {
+            bytes as u64 * COPIES_PER_REQUEST
+        }
+        _ => 0,
     }
 }
