@@ -165,8 +165,11 @@ fn stale_read_shows_only_committed_values() {
 
 #[test]
 fn stale_read_is_no_older_than_its_age() {
-    let history = |age_ms| {
+    let history = |age_ms, is_transaction: bool| {
         let mut history = new().put(0, "1").put(100, "2");
+        if !is_transaction {
+            history.records[1].request.call = Call::Write(of(put("2")));
+        }
         (
             history.environment.is_cluster,
             history.environment.age_error,
@@ -182,7 +185,9 @@ fn stale_read_is_no_older_than_its_age() {
             Reply::Rows(found),
         )
     };
-    assert_tells_apart(history, 395, 385, "a stale read is older than its age");
+    let of_write = |age_ms| history(age_ms, false);
+    assert_tells_apart(of_write, 395, 385, "a stale read is older than its age");
+    assert_eq!(judge(&history(385, true)), Ok(()));
 }
 
 #[test]
