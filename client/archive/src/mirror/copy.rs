@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{KeyInfo, List, Mutation};
 use trandb_common::limits::LIST_LIMIT_MAX;
@@ -42,6 +42,7 @@ impl Mirror {
         let (mut base, mut changes, source) =
             source::open(&self.source, &self.prefix, &self.snapshots).await?;
         let is_copied = Notify::new();
+        let cursor = watch::Sender::new(changes.position().cursor.clone());
         let copied = async {
             let survey = self.begin_copy(facts, &base, &source, target).await?;
             report(MirrorProgress::Copying(survey));
@@ -52,11 +53,11 @@ impl Mirror {
             if survey.deleted > 0 {
                 delete_surplus(self.pairs(&base.snapshot().list("")), target).await?;
             }
-            copy_base(&mut base, target).await?;
+            copy_base(&mut base, target, &cursor).await?;
             is_copied.notify_one();
             Ok(())
         };
-        let ((), step) = tokio::try_join!(copied, gather(&mut changes, &is_copied))?;
+        let ((), step) = tokio::try_join!(copied, gather(&mut changes, &is_copied, &cursor))?;
         drop(base);
         let lag_ms = changes
             .present()
@@ -87,6 +88,7 @@ impl Mirror {
             source: source.without_earlier_runs(),
             target: target.database.without_earlier_runs(),
             writer: self.writer(target),
+            cursor_of_copy: base.snapshot().cursor().map(str::to_owned),
             ..MirrorState::default()
         };
         if !(has_claim && matches!(facts.standing, Standing::Mirror { .. })) {
@@ -105,6 +107,19 @@ impl Mirror {
         let mut memory = self.memory();
         (memory.start_over, memory.has_tentative_claim) = (None, false);
         Ok(survey)
+    }
+
+    /// Whether the target is within a copy, and the source still has the changes since then.
+    pub(super) async fn continues_copy(&self, target: &Target<'_>) -> Result<bool, Error> {
+        let state = target.state.as_ref();
+        let Some(cursor) = state.and_then(|state| state.cursor_of_copy.as_deref()) else {
+            return Ok(false);
+        };
+        let watch = self.source.watch_full(&self.prefix, Some(cursor)).await;
+        match watch.map_err(Error::from) {
+            Err(error) if error.is_gap() => Ok(false),
+            watch => watch.map(|_| true),
+        }
     }
 
     /// Compares the target's keys with the `keys` of `source`.
@@ -161,10 +176,16 @@ async fn delete_surplus(mut pairs: Pairs<KeyInfo>, target: &mut Target<'_>) -> R
     target.write(deletes).await
 }
 
-async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error> {
+/// Writes the keys of the snapshot, each block with the latest `cursor`.
+async fn copy_base(
+    base: &mut Base,
+    target: &mut Target<'_>,
+    cursor: &watch::Sender<String>,
+) -> Result<(), Error> {
     while let Some(blocks) = base.next_blocks().await? {
         for block in blocks {
             let mut state = target.state.clone().unwrap_or_default();
+            state.cursor_of_copy = Some(cursor.borrow().clone());
             for (key, value, _) in &block {
                 state.note_key_of_source(key, Some(value));
             }
@@ -179,7 +200,11 @@ async fn copy_base(base: &mut Base, target: &mut Target<'_>) -> Result<(), Error
 }
 
 /// Gathers the changes until the copy is complete. The source retains only its latest ones.
-async fn gather(changes: &mut Changes, is_copied: &Notify) -> Result<Step, Error> {
+async fn gather(
+    changes: &mut Changes,
+    is_copied: &Notify,
+    cursor: &watch::Sender<String>,
+) -> Result<Step, Error> {
     let mut step = Step::at(changes);
     while step.bytes() <= BACKLOG_BYTES_MAX {
         tokio::select! {
@@ -187,6 +212,7 @@ async fn gather(changes: &mut Changes, is_copied: &Notify) -> Result<Step, Error
             () = is_copied.notified() => return Ok(step),
             received = changes.next() => step.add(received?),
         }
+        cursor.send_replace(step.end().cursor.clone());
     }
     Err(MirrorError::TooBusy.into())
 }

@@ -120,6 +120,6 @@ pub(super) async fn count_long_ttls(client: &Client) -> Result<u64, Error> {
     Ok(count)
 }
 
-pub(super) fn with_ttl(listed: KeyInfo) -> Option<(Key, Ttl)> {
+fn with_ttl(listed: KeyInfo) -> Option<(Key, Ttl)> {
     Some((listed.key, listed.ttl?))
 }

@@ -258,6 +258,9 @@ impl Mirror {
             entry => entry?.and_then(|entry| MirrorState::parse(&entry.value)),
         };
         let was_promoted = self.is_seen_promoted(target) || target.was_promoted(&self.prefix);
+        let source_fate = target.fate_of_source(source);
+        let may_hide_a_loss = source.is_cluster
+            && !(source_fate == Fate::Kept && self.continues_copy(target).await?);
         Ok(Facts {
             can_claim: target.can_claim,
             is_same_database: source.id == target.database.id,
@@ -272,8 +275,8 @@ impl Mirror {
                 standing => standing,
             },
             first_key: first.map(|listed| listed.key),
-            source_fate: target.fate_of_source(source),
-            is_source_cluster: source.is_cluster,
+            source_fate,
+            may_hide_a_loss,
             start_over: self.memory().start_over.clone(),
         })
     }

@@ -1,10 +1,10 @@
 //! Makes a mirror a database of its own.
 
-use trandb_client::{Client, Mutation, claim::Claim};
+use trandb_client::{Check, Client, Mutation, TransactionOps, claim::Claim};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
-    expiry::{count_long_ttls, with_ttl},
+    expiry::count_long_ttls,
     state::{MirrorState, STATE_KEY},
     target::Target,
 };
@@ -136,8 +136,11 @@ async fn start_expiry(target: &mut Target<'_>, keys: Keys<'_>) -> Result<Time, E
     }
     // This ends a process that still mirrors. It also gives the claim back to a shard that has lost it in a recovery.
     target.take_claim(state.clone()).await?;
+    // Without a claim a client may replace a listed value. So each key gets a check, which takes half of the room.
+    let is_checked = !target.has_claim();
+    let limit = LIST_LIMIT_MAX / if is_checked { 2 } else { 1 };
     loop {
-        let mut list = target.client.list(&state.prefix).limit(LIST_LIMIT_MAX);
+        let mut list = target.client.list(&state.prefix).limit(limit);
         if let Some(last) = state
             .promoted_through
             .as_deref()
@@ -146,25 +149,27 @@ async fn start_expiry(target: &mut Target<'_>, keys: Keys<'_>) -> Result<Time, E
             list = list.after(last);
         }
         let page = list.page().await.map_err(Error::Target)?;
-        let release = |(key, shown)| {
-            let ttl = Some(state.true_ttl(&key, shown));
-            (keys == Keys::Held || ttl != Some(shown)).then_some(Mutation::SetTtl { key, ttl })
-        };
-        let writes: Vec<_> = page
-            .keys
-            .into_iter()
-            .filter_map(with_ttl)
-            .filter_map(release)
-            .collect();
+        let mut operations = TransactionOps::default();
+        for listed in page.keys {
+            let ttl = listed.ttl.map(|shown| state.true_ttl(&listed.key, shown));
+            if ttl.is_some() && (keys == Keys::Held || ttl != listed.ttl) {
+                let (key, version) = (listed.key.clone(), Some(listed.version));
+                operations
+                    .checks
+                    .extend(is_checked.then_some(Check { key, version }));
+                let key = listed.key;
+                operations.writes.push(Mutation::SetTtl { key, ttl });
+            }
+        }
         let Some(last) = page.next else {
             return target
-                .end(writes, keys == Keys::Held)
+                .end(operations, keys == Keys::Held)
                 .await
                 .map(|()| state.time());
         };
         state.promoted_through = Some(last.as_str().to_owned());
-        if !writes.is_empty() {
-            target.commit(writes, state.clone()).await?;
+        if !operations.writes.is_empty() {
+            target.commit_checked(operations, state.clone()).await?;
         }
     }
 }

@@ -19,8 +19,8 @@
 //! | the target has no keys | no |
 //! | the mirror's claim has not covered the keys ever since they were copied | yes |
 //! | the source may have lost data since then, is being restored, or is empty | yes |
+//! | the source may have gone back in time unnoticed | yes |
 //! | `--start-over` would delete a key | yes |
-//! | `--start-over` from a cluster, which shows no loss after a start from older copies of its disks | yes |
 //! | any other | no |
 //!
 //! The confirmation is a code for the reason, for the [fingerprint](Survey::fingerprint) of the data, and for whether the
@@ -62,7 +62,8 @@ pub(super) struct Facts {
     pub(super) first_key: Option<Key>,
     /// The fate of the source since the target's keys were copied.
     pub(super) source_fate: Fate,
-    pub(super) is_source_cluster: bool,
+    /// Whether the source's fate may hide a loss. A cluster shows none after a start from older copies of its disks.
+    pub(super) may_hide_a_loss: bool,
     pub(super) start_over: Option<StartOver>,
 }
 
@@ -156,11 +157,11 @@ fn risk(facts: &Facts, survey: &Survey) -> Option<&'static str> {
         _ if facts.source_fate != Fate::Kept => loss(facts.source_fate),
         _ if survey.is_source_being_restored => Some("the source is being restored"),
         _ if survey.is_source_empty() => Some("the source is empty"),
+        _ if facts.may_hide_a_loss => {
+            Some("a cluster cannot show that its keys are newer than those of the mirror")
+        }
         _ if facts.start_over.is_some() && survey.deleted > 0 => {
             Some("the source lacks some of its keys")
-        }
-        _ if facts.start_over.is_some() && facts.is_source_cluster => {
-            Some("a cluster cannot show that its keys are newer than those of the mirror")
         }
         Standing::Mirror { .. } => None,
     }
@@ -224,7 +225,7 @@ mod tests {
                         standing,
                         first_key: is(4).then(state_key),
                         source_fate,
-                        is_source_cluster: is(11),
+                        may_hide_a_loss: is(11),
                         start_over: is(5).then(StartOver::default),
                     };
                     let survey = Survey {
@@ -248,7 +249,8 @@ mod tests {
                 && facts.source_fate == Fate::Kept
                 && !survey.is_source_being_restored
                 && survey.added + survey.overwritten > 0
-                && (survey.deleted == 0 && !facts.is_source_cluster || facts.start_over.is_none());
+                && !facts.may_hide_a_loss
+                && (survey.deleted == 0 || facts.start_over.is_none());
             let may_be_last_copy = survey.overwritten + survey.deleted > 0 && !source_has_it_all;
             assert_ne!(decide(&facts, None), Ok(Start::Copy));
             match decide(&facts, Some(&survey)) {

@@ -34,6 +34,9 @@ pub struct MirrorState {
     pub(super) replaced: Option<String>,
     /// The id after which the watch continues; `None` until a copy of all keys is complete.
     pub(super) cursor: Option<String>,
+    /// Set during a copy: a cursor after its snapshot. A source that still has the changes after it has lost no copied key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cursor_of_copy: Option<String>,
     /// The time of the cursor, in milliseconds since 1970.
     pub(super) time: u64,
     /// The source's steady time of the cursor.

@@ -113,7 +113,7 @@ impl Step {
         }
         (state.cursor, state.time, state.steady_time) =
             (Some(self.end.cursor), self.end.time, self.end.steady_time);
-        state.partial_until = inherited;
+        (state.partial_until, state.cursor_of_copy) = (inherited, None);
         target.commit(writes, state).await
     }
 }

@@ -49,6 +49,13 @@ fn to_json(state: &impl Serialize) -> String {
     serde_json::to_string(state).expect("the state is plain data")
 }
 
+fn unchecked(writes: Vec<Mutation>) -> TransactionOps {
+    TransactionOps {
+        writes,
+        ..TransactionOps::default()
+    }
+}
+
 impl MirrorState {
     /// Reads the state of the mirror in `target`, and checks that its keys are those of one moment of the source.
     pub async fn check(target: &Client) -> Result<Self, Error> {
@@ -193,8 +200,12 @@ impl<'a> Target<'a> {
 
     /// Commits a new state, and gives the claim to all shards.
     pub(super) async fn take_claim(&mut self, state: MirrorState) -> Result<(), Error> {
-        self.send(Vec::new(), &to_json(&state), ClaimAction::Take)
-            .await?;
+        self.send(
+            TransactionOps::default(),
+            &to_json(&state),
+            ClaimAction::Take,
+        )
+        .await?;
         self.state = Some(state);
         Ok(())
     }
@@ -202,13 +213,15 @@ impl<'a> Target<'a> {
     /// Gives an existing claim to the shards that have lost it in a recovery. The state stays as it was read.
     pub(super) async fn renew_claim(&mut self) -> Result<(), Error> {
         let value = self.first_value.clone();
-        self.send(Vec::new(), &value, ClaimAction::Take).await
+        self.send(TransactionOps::default(), &value, ClaimAction::Take)
+            .await
     }
 
     /// Ends the claim if it is tentative, and brings back the value that its state has replaced.
     pub(super) async fn withdraw(&mut self) -> Result<(), Error> {
         if let Some(replaced) = self.state.as_ref().and_then(|state| state.replaced.clone()) {
-            self.send(Vec::new(), &replaced, ClaimAction::End).await?;
+            self.send(TransactionOps::default(), &replaced, ClaimAction::End)
+                .await?;
             *self = Self::open(self.client).await?;
         }
         Ok(())
@@ -223,11 +236,22 @@ impl<'a> Target<'a> {
     /// Commits `writes` with a new state. It skips the bookkeeping keys among them.
     pub(super) async fn commit(
         &mut self,
-        mut writes: Vec<Mutation>,
+        writes: Vec<Mutation>,
         state: MirrorState,
     ) -> Result<(), Error> {
-        writes.retain(|write| !is_bookkeeping(write.key()));
-        self.send(writes, &to_json(&state), ClaimAction::Use)
+        self.commit_checked(unchecked(writes), state).await
+    }
+
+    /// Like [`commit`](Self::commit). A failed check counts as [`MirrorError::Overtaken`].
+    pub(super) async fn commit_checked(
+        &mut self,
+        mut operations: TransactionOps,
+        state: MirrorState,
+    ) -> Result<(), Error> {
+        operations
+            .writes
+            .retain(|write| !is_bookkeeping(write.key()));
+        self.send(operations, &to_json(&state), ClaimAction::Use)
             .await?;
         self.state = Some(state);
         Ok(())
@@ -236,18 +260,18 @@ impl<'a> Target<'a> {
     pub(super) async fn delete_restore_record(&mut self) -> Result<(), Error> {
         let key = Key::new(RESTORE_KEY).expect("a legal key");
         self.send(
-            vec![Mutation::Delete { key }],
+            unchecked(vec![Mutation::Delete { key }]),
             &to_json(&self.state),
             ClaimAction::Use,
         )
         .await
     }
 
-    /// Commits the last `writes` of a promotion, removes the state, and ends the claim. With `leaves_trace`, a prefix
+    /// Commits the last `operations` of a promotion, removes the state, and ends the claim. With `leaves_trace`, a prefix
     /// gets a [`Promotion`] in place of the state.
     pub(super) async fn end(
         &mut self,
-        mut writes: Vec<Mutation>,
+        mut operations: TransactionOps,
         leaves_trace: bool,
     ) -> Result<(), Error> {
         let state = self
@@ -261,35 +285,32 @@ impl<'a> Target<'a> {
             target: self.database.without_earlier_runs(),
         });
         let value = promotion.as_ref().map(to_json).unwrap_or_default();
-        writes.retain(|write| !is_bookkeeping(write.key()));
-        self.send(writes, &value, ClaimAction::End).await
+        operations
+            .writes
+            .retain(|write| !is_bookkeeping(write.key()));
+        self.send(operations, &value, ClaimAction::End).await
     }
 
-    /// Commits `writes` with a new `value` of [`STATE_KEY`]. The empty text deletes that key. It fails with
+    /// Commits `operations` with a new `value` of [`STATE_KEY`]. The empty text deletes that key. It fails with
     /// [`MirrorError::Overtaken`] if the state or the mirror's claim has changed since it was last read or written.
     async fn send(
         &mut self,
-        mut writes: Vec<Mutation>,
+        mut operations: TransactionOps,
         value: &str,
         action: ClaimAction,
     ) -> Result<(), Error> {
         let key = state_key();
-        writes.push(if value.is_empty() {
+        operations.writes.push(if value.is_empty() {
             Mutation::Delete { key: key.clone() }
         } else {
             let value = Value::try_from(value.as_bytes().to_vec())
                 .map_err(|_| MirrorError::UnknownState)?;
             Mutation::put(key.clone(), value, None)
         });
-        let check = Check {
+        operations.checks.push(Check {
             key: key.clone(),
             version: self.version,
-        };
-        let operations = TransactionOps {
-            checks: vec![check],
-            writes,
-            ..TransactionOps::default()
-        };
+        });
         let (mut predicates, began) = (Predicates::default(), Instant::now());
         // Only a restore may take or end its own claim.
         let is_own = self

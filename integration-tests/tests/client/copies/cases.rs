@@ -638,6 +638,24 @@ async fn mirror_of_the_last_release_is_promoted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn promotion_in_a_target_without_claims_gives_no_written_value_an_expiry() {
+    for half_seconds in 0..6 {
+        let (_, target) = mirror_of_the_last_release(TrueClock::start()).await;
+        let client = target.client();
+        target.set_can_hold(false);
+        target.delay("/transactions", seconds(1));
+        let (promoted, written) = tokio::join!(promote(&client, false), async {
+            sleep(Duration::from_millis(500 * half_seconds + 250)).await;
+            client.put("lock", "permanent").await
+        });
+        promoted.expect("promoted");
+        written.expect("written");
+        let page = client.list("lock").page().await.expect("a page");
+        assert_eq!(page.keys[0].ttl, None, "{half_seconds}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn comparison_finds_a_time_to_live_that_the_mirror_lacks() {
     let clock = TrueClock::start();
     let (source, target) = (Site::start("source", clock), Site::start("standby", clock));

@@ -76,6 +76,8 @@ struct State {
     is_upgraded: bool,
     /// Whether the server tells a protocol version with held keys, and lists claims.
     can_hold: bool,
+    /// Whether the server tells that it is a cluster, which has no runs.
+    is_cluster: bool,
     /// The error of the wall clock, in milliseconds.
     clock_error: i64,
     /// A path, and the time that its requests take to reach the server.
@@ -139,6 +141,7 @@ impl Site {
             runs: vec![new_id().to_string()],
             is_upgraded: true,
             can_hold: true,
+            is_cluster: false,
             clock_error: 0,
             delay: ("", Duration::ZERO),
         };
@@ -177,6 +180,10 @@ impl Site {
         self.state().can_hold = can_hold;
     }
 
+    pub(super) fn pose_as_cluster(&self) {
+        self.state().is_cluster = true;
+    }
+
     /// Replaces the server by one that `fill` has given its keys.
     pub(super) async fn restart(&self, loss: Loss, fill: impl AsyncFnOnce(&Client)) {
         let (server, maintenance) = start_server(self.clock);
@@ -199,6 +206,7 @@ impl Site {
             .concat(),
             is_upgraded: state.is_upgraded,
             can_hold: state.can_hold,
+            is_cluster: state.is_cluster,
             clock_error: state.clock_error,
             delay: state.delay,
         };
@@ -224,6 +232,10 @@ impl Site {
         );
         overview["database"] = json!(format!("{:016x}", state.id));
         overview["runs"] = json!(state.runs);
+        if state.is_cluster {
+            overview["clustered"] = json!(true);
+            overview["runs"] = json!([]);
+        }
         if !state.can_hold {
             overview["protocol_version"] = json!(11);
         }

@@ -9,7 +9,7 @@ use trandb_client::{
     Client, Key, Mutation, Reason, TransactionOps, Value, claim::ClaimAction, predicate::Predicates,
 };
 
-use super::site::{Fuse, Site, TrueClock};
+use super::site::{Fuse, Loss, Site, TrueClock};
 
 /// Commits `write` under the database's claim, if it has one. It stands for damage that no client can do.
 pub(crate) async fn tamper(client: &Client, write: Mutation) {
@@ -209,6 +209,31 @@ async fn promotion_without_a_claim_gives_no_written_value_an_expiry() {
         );
         assert!(!is_claimed(&target).await);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_from_a_cluster_that_is_killed_at_any_step_goes_on_unless_the_cluster_went_back() {
+    let mut unconfirmed = 0;
+    for (goes_back, steps) in (1..50).flat_map(|steps| [(false, steps), (true, steps)]) {
+        let ((source, target), fuse) = (sites().await, Arc::<Fuse>::default());
+        source.pose_as_cluster();
+        fuse.arm(steps);
+        let killed = fuse.guard(run(&source, target.client_with(&fuse), None));
+        killed.await;
+        let copied = target.client().get("k").await.expect("read");
+        if goes_back {
+            let older = async |client: &Client| drop(client.put("k", "older").await);
+            source.restart(Loss::Writes, older).await;
+        }
+        let refusal = run(&source, target.client(), None).await;
+        unconfirmed += usize::from(matches!(refusal, Some(MirrorError::Unconfirmed { .. })));
+        assert_eq!(refusal.is_some(), goes_back && copied.is_some(), "{steps}");
+        if copied.is_some() {
+            let kept = target.client().get("k").await.expect("read");
+            assert_eq!(kept.expect("a key").value, "v".as_bytes(), "{steps}");
+        }
+    }
+    assert!(unconfirmed > 0);
 }
 
 #[tokio::test(start_paused = true)]

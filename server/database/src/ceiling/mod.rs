@@ -2,7 +2,10 @@
 //!
 //! The ceiling is the memory of the container or the machine, less a *margin*. A monitor [records](Ceiling::record)
 //! the memory in use. A write that adds data must fit into the *headroom* below the ceiling. A large request first
-//! makes a [`Booking`]. Everything else follows the [`Pressure`]. Only decisions before the log depend on the ceiling, so replicas stay equal.
+//! makes a [`Booking`]. Everything else follows the [`Pressure`]. Only decisions before the log depend on the ceiling,
+//! so replicas stay equal.
+
+mod log_share;
 
 use std::sync::{
     Arc,
@@ -10,6 +13,8 @@ use std::sync::{
 };
 
 use tokio::sync::watch;
+
+pub use self::log_share::LogShare;
 
 const MIB: u64 = 1 << 20;
 
@@ -249,57 +254,6 @@ impl Shortages {
     }
 }
 
-/// The share of one Raft log in the memory of its node. All logs together get one [step](Ceiling::step).
-#[derive(Debug)]
-pub struct LogShare {
-    ceiling: Arc<Ceiling>,
-    bytes: AtomicU64,
-}
-
-impl LogShare {
-    /// Adds a log. The shares of the other logs shrink until this share is dropped.
-    pub fn new(ceiling: Arc<Ceiling>) -> Self {
-        ceiling.logs.fetch_add(1, Ordering::Relaxed);
-        let bytes = AtomicU64::new(0);
-        Self { ceiling, bytes }
-    }
-
-    /// The ceiling of the node.
-    pub fn ceiling(&self) -> &Arc<Ceiling> {
-        &self.ceiling
-    }
-
-    /// Records the size of the log.
-    pub fn record(&self, bytes: usize) {
-        let before = self.bytes.swap(bytes as u64, Ordering::Relaxed);
-        let growth = (bytes as u64).wrapping_sub(before);
-        self.ceiling.log_bytes.fetch_add(growth, Ordering::Relaxed);
-    }
-
-    fn equal_share(&self) -> u64 {
-        self.ceiling.step() / self.ceiling.logs.load(Ordering::Relaxed)
-    }
-
-    /// The size at which the log drops entries that no responsive replica needs, in bytes.
-    pub fn usual_bytes(&self) -> usize {
-        let bytes = self.ceiling.pressure().shrink(self.equal_share());
-        usize::try_from(bytes).unwrap_or(usize::MAX)
-    }
-
-    /// The size up to which the log keeps entries for lagging replicas, in bytes.
-    pub fn pinned_bytes_max(&self) -> usize {
-        let bytes = self.ceiling.pressure().shrink(self.ceiling.bytes / 2);
-        usize::try_from(bytes.max(self.equal_share())).unwrap_or(usize::MAX)
-    }
-}
-
-impl Drop for LogShare {
-    fn drop(&mut self) {
-        self.record(0);
-        self.ceiling.logs.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -317,27 +271,5 @@ mod tests {
                 }
             }
         }
-    }
-
-    #[test]
-    fn logs_share_one_amount() {
-        let ceiling = Arc::new(Ceiling::at(512 * MIB));
-        let mut logs = (0..16)
-            .map(|_| LogShare::new(Arc::clone(&ceiling)))
-            .collect::<Vec<_>>();
-        for log in &logs {
-            log.record(1_000);
-        }
-        assert_eq!(
-            (logs[0].usual_bytes(), ceiling.log_bytes()),
-            (2 << 20, 16_000)
-        );
-        logs.truncate(2);
-        assert_eq!(
-            (logs[0].usual_bytes(), ceiling.log_bytes()),
-            (16 << 20, 2_000)
-        );
-        ceiling.record(ceiling.threshold(Pressure::Shedding));
-        assert_eq!(logs[0].usual_bytes(), 2 << 20);
     }
 }
