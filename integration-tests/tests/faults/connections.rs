@@ -1,6 +1,7 @@
 //! Connection limit, and connections that end early.
 
 use trandb_common::Key;
+use trandb_database::ceiling::Pressure;
 use trandb_engine::AttemptId;
 use trandb_integration_tests::{
     eventually,
@@ -39,6 +40,36 @@ async fn excess_connections_serve_only_health() {
         server.send_request(&put).await.status == 200
     })
     .await;
+}
+
+#[tokio::test]
+async fn keys_can_be_deleted_under_any_pressure_whatever_the_number_of_watches() {
+    let (watch, delete) = (Request::get("/watch"), Request::delete("/keys/a"));
+    let transaction = Request::post("/transactions", r#"{"writes":[{"op":"delete","key":"b"}]}"#)
+        .header("content-type", "application/json");
+    for (pressure, of_transaction) in [(Pressure::Overfull, 200), (Pressure::Critical, 503)] {
+        for count in [63, 64, 65] {
+            let server = LoopbackServer::start(&[]).await;
+            let put = server.send_request(&Request::put("/keys/a", "v")).await;
+            put.assert_status(200);
+            let mut watches = Vec::new();
+            for _ in 0..count {
+                watches.push(Connection::open(server.address).await);
+                watches.last_mut().expect("one").send(watch.encode()).await;
+            }
+            let watched = server.inner.app.database().watches();
+            eventually("all watches begin", async || watched.count() == count).await;
+            // No monitor measures this server.
+            let memory = server.inner.memory.ceiling();
+            memory.record(memory.threshold(pressure));
+
+            let refusal = server.send_request(&watch).await;
+            refusal.assert_problem(503, "overloaded");
+            let transacted = server.send_request(&transaction).await;
+            transacted.assert_status(of_transaction);
+            assert!(server.send_request(&delete).await.status < 300);
+        }
+    }
 }
 
 #[tokio::test]

@@ -158,7 +158,10 @@ fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
     let connections = inner.settings.limits.connections_max;
     let limit = connections - connections / RESERVED_CONNECTIONS_DIVISOR;
     let count = inner.database.watches().count();
-    if count >= FEW_CONNECTIONS && inner.in_flight.ceiling().pressure() >= Pressure::Refusing {
+    let pressure = inner.in_flight.ceiling().pressure();
+    // A watch would keep one of the few connections that an overfull server serves.
+    if pressure >= Pressure::Overfull || pressure == Pressure::Refusing && count >= FEW_CONNECTIONS
+    {
         return Err(Rejection::new(
             ErrorCode::Overloaded,
             "The server is too near its memory ceiling for more watchers. Try another node, or give it more memory.",

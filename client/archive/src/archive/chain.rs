@@ -77,11 +77,12 @@ impl Chain {
         self.path.join(format!("{number:08}.changes"))
     }
 
-    /// Whether the chain has had a complete base, and is not being deleted. It may have lost that base.
+    /// Whether the chain has had a complete base, and is not being deleted. It may have lost that base. A chain
+    /// that may not be read counts as published, so that no reader overlooks it.
     pub(super) fn is_published(&self) -> bool {
         // Check the hidden name first, since a follower may rename the base between the two checks.
         let is_hidden = hidden(&self.base()).exists();
-        self.base().exists() || !is_hidden && self.manifest().exists()
+        self.base().try_exists().unwrap_or(true) || !is_hidden && self.manifest().exists()
     }
 
     /// Whether a follower has left the chain unfinished or half deleted. A chain that has lost its base is neither.

@@ -269,6 +269,12 @@ impl Archive {
         Ok(chain.and_then(|listed| listed.manifest.database.id))
     }
 
+    /// Returns the defects that show without reading all files.
+    pub fn obvious_defects(&self) -> Result<Vec<Error>, Error> {
+        let timeline = Timeline::read(&self.chains()?, self.now(), false);
+        Ok(timeline.defects.into_iter().map(|(_, it)| it).collect())
+    }
+
     /// Returns the gaps, if there are any.
     pub fn gaps(&self) -> Result<Option<Gaps>, Error> {
         let chains = self.some_chains()?;

@@ -107,9 +107,9 @@ fn first_state(target: &mut Target<'_>) -> MirrorState {
     state
 }
 
-/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one. Returns `false`,
-/// and leaves the state, if that mirror was incomplete. It writes under the restore's `claim`, and does not end it.
-pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Result<bool, Error> {
+/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one, or if that mirror
+/// was incomplete. It writes under the restore's `claim`, and does not end it.
+pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Result<(), Error> {
     let entry = match client.get(STATE_KEY).await {
         // If the token may not read the key, the restore has not written it either.
         Err(error) if error.code() == Some("forbidden") => None,
@@ -119,10 +119,10 @@ pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Resu
         Some(state) if state.is_consistent() => {
             match Box::pin(promote_keys(client, true, Keys::Restored(claim))).await {
                 Err(Error::Target(error)) => Err(error.into()),
-                promoted => promoted.map(|_| true),
+                promoted => promoted.map(drop),
             }
         }
-        state => Ok(state.is_none()),
+        _ => Ok(()),
     }
 }
 

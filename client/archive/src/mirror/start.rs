@@ -24,7 +24,7 @@
 //! | any other | no |
 //!
 //! The confirmation is a code for the reason, for the [fingerprint](Survey::fingerprint) of the data, and for whether the
-//! source is empty or being restored.
+//! source is empty or being restored. It covers the deletion of up to about twice as many keys as it was printed for.
 
 use trandb_client::Key;
 
@@ -126,11 +126,14 @@ pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, Mi
         return Ok(Start::Copy);
     };
     let source = (survey.is_source_empty(), survey.is_source_being_restored);
-    let covered = format!("{why} {} {source:?}", survey.fingerprint);
-    let code = format!("{:08x}", hash(&state_key(), covered.as_bytes()) >> 32);
+    let code_of = |magnitude: u32| {
+        let covered = format!("{why} {} {source:?} {magnitude}", survey.fingerprint);
+        format!("{:08x}", hash(&state_key(), covered.as_bytes()) >> 32)
+    };
+    let magnitude = u64::BITS - survey.deleted.leading_zeros();
     let start_over = facts.start_over.as_ref();
     let given = start_over.and_then(|flags| flags.confirmation.as_ref());
-    if given == Some(&code) {
+    if given.is_some_and(|given| (magnitude..=u64::BITS).any(|it| *given == code_of(it))) {
         return Ok(Start::Copy);
     }
     let expires = matches!(facts.standing, Standing::NoMirror | Standing::Promoted);
@@ -138,7 +141,7 @@ pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, Mi
         why,
         deleted: survey.deleted,
         overwritten: survey.overwritten,
-        code,
+        code: code_of(magnitude),
         may_have_expired: given.is_some() && survey.has_ttls && expires,
     })
 }
@@ -266,11 +269,12 @@ mod tests {
                     let confirmation = Some(code);
                     facts.start_over = Some(StartOver { confirmation });
                     assert_eq!(decide(&facts, Some(&survey)), Ok(Start::Copy));
-                    let mut others = [survey; 3];
+                    let mut others = [survey; 4];
                     others[0].fingerprint += 1;
                     others[1].is_source_being_restored = true;
                     (others[2].added, others[2].overwritten) = (0, 0);
                     others[2].deleted += survey.overwritten;
+                    others[3].deleted = 2 * survey.deleted + 1;
                     for other in others.iter().filter(|other| **other != survey) {
                         decide(&facts, Some(other)).expect_err("a code for other data");
                     }

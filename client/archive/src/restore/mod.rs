@@ -30,7 +30,7 @@ use crate::{
     blocks::{checked_entry_bytes, entry_bytes, groups},
     digest::{Digest, hash},
     error::{Error, RestoreError},
-    mirror::{self, STATE_KEY},
+    mirror::{self, MirrorState, STATE_KEY},
     rights::{check_may_read, lacks_right},
     time::Time,
 };
@@ -126,14 +126,10 @@ pub async fn restore<O: Origin>(
         mark.end(target, found.record.is_some()).await?;
     }
     verified?;
-    let is_whole = patiently(|| mirror::promote_copy(target, mark.claim.as_ref())).await?;
+    patiently(|| mirror::promote_copy(target, mark.claim.as_ref())).await?;
     // After an incomplete origin the record stays, so that no backup of this database displaces a whole one.
     mark.end(target, reader.has_found_record).await?;
-    match (reader.has_found_record, is_whole) {
-        (true, _) => Err(Error::from(RestoreError::IncompleteRestore).into()),
-        (_, false) => Err(Error::from(RestoreError::IncompleteMirror).into()),
-        _ => Ok(()),
-    }
+    Ok(reader.check_whole()?)
 }
 
 /// Makes the checks of [`restore`], and reads the whole origin, but writes nothing. Returns the number of keys that the
@@ -146,9 +142,7 @@ pub async fn rehearse_restore<O: Origin>(
     let reader = &mut Reader::new(origin);
     let (found, _) = survey(target, reader, resume).await?;
     let present = count_part(target, reader, found.may_add).await?;
-    if reader.has_found_record {
-        return Err(Error::from(RestoreError::IncompleteRestore).into());
-    }
+    reader.check_whole()?;
     Ok(present)
 }
 
@@ -176,6 +170,7 @@ struct Reader<'a, O> {
     origin: &'a mut O,
     peeked: Option<Block>,
     has_found_record: bool,
+    has_found_inconsistent_mirror: bool,
 }
 
 impl<'a, O: Origin> Reader<'a, O> {
@@ -184,6 +179,16 @@ impl<'a, O: Origin> Reader<'a, O> {
             origin,
             peeked: None,
             has_found_record: false,
+            has_found_inconsistent_mirror: false,
+        }
+    }
+
+    /// Fails if the blocks that were read show that the origin lacks keys.
+    fn check_whole(&self) -> Result<(), Error> {
+        match (self.has_found_record, self.has_found_inconsistent_mirror) {
+            (true, _) => Err(RestoreError::IncompleteRestore.into()),
+            (_, true) => Err(RestoreError::IncompleteMirror.into()),
+            _ => Ok(()),
         }
     }
 
@@ -198,6 +203,9 @@ impl<'a, O: Origin> Reader<'a, O> {
             let count = block.len();
             block.retain(|(key, ..)| key.as_str() != RESTORE_KEY);
             self.has_found_record |= block.len() < count;
+            let state = block.iter().find(|(key, ..)| key.as_str() == STATE_KEY);
+            let state = state.and_then(|(_, value, _)| MirrorState::parse(value.as_bytes()));
+            self.has_found_inconsistent_mirror |= state.is_some_and(|it| !it.is_consistent());
             if !block.is_empty() {
                 return Ok(Some(block));
             }

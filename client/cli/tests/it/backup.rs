@@ -252,10 +252,29 @@ fn directory_gives_its_newest_backup_unless_that_has_lost_most_keys() {
     let cut = &frames_at(5_000, blocks())[..2].concat();
     fs::write(folder.path().join("cut.backup"), cut).expect("writable");
     let error = refusal();
-    for part in ["invalid_backup", "/newest.backup"] {
+    for part in ["invalid_backup", "/before-the-loss"] {
         assert!(error.contains(part), "{error}");
     }
     trandb(&["backup", "verify", path]).fails_with(4);
+}
+
+#[test]
+fn small_or_stale_backup_is_never_restored_unasked() {
+    const YEAR_2100: usize = 4_102_444_800;
+    let whole = frames_at(1_000, vec![block(1, 100)]).concat();
+    for (length, time) in [0, 5, whole.len() / 2, whole.len() - 1, whole.len()]
+        .map(|length| (length, if length == whole.len() { YEAR_2100 } else { 2 }))
+    {
+        let (folder, fake) = (tempfile::tempdir().expect("a folder"), Fake::start());
+        let path = folder.path().to_str().expect("UTF-8");
+        fs::write(folder.path().join("good.backup"), &whole[..length]).expect("writable");
+        save(&folder, "bad.backup", time, 60);
+        let error = trandb_at(&fake.url(), &["restore", path, "--json"]).fails_with(4);
+        for part in ["choice_needed", "/good.backup", "/bad.backup"] {
+            assert!(error.contains(part), "{length}: {error}");
+        }
+        assert_eq!(fake.entries(), BTreeMap::new());
+    }
 }
 
 #[test]

@@ -44,9 +44,13 @@ impl LogShare {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// The size up to which the log keeps entries for lagging replicas, in bytes.
+    /// The size up to which the log keeps entries for lagging replicas, in bytes. All logs together may take half of
+    /// the ceiling for that.
     pub fn pinned_bytes_max(&self) -> usize {
-        let bytes = self.ceiling.pressure().shrink(self.ceiling.bytes / 2);
+        let own = self.bytes.load(Ordering::Relaxed);
+        let others = self.ceiling.log_bytes().saturating_sub(own);
+        let all = self.ceiling.pressure().shrink(self.ceiling.bytes / 2);
+        let bytes = all.saturating_sub(others);
         usize::try_from(bytes.max(self.equal_share())).unwrap_or(usize::MAX)
     }
 }
@@ -83,5 +87,7 @@ mod tests {
         );
         ceiling.record(ceiling.threshold(Pressure::Shedding));
         assert_eq!(logs[0].usual_bytes(), 2 << 20);
+        logs[1].record(10 << 20);
+        assert_eq!(logs[0].pinned_bytes_max(), 22 << 20);
     }
 }

@@ -37,9 +37,10 @@ pub enum Pressure {
     Shedding,
     /// From one step below the ceiling: few new connections are served, and a backup loses its old values.
     Refusing,
-    /// From a quarter of the margin above the ceiling: new outcomes, aborts and snapshots are refused.
+    /// From a quarter of the margin above the ceiling: new outcomes, aborts, snapshots and watches are refused.
     Overfull,
-    /// From five eighths of the margin above the ceiling: only small requests pass, and stalled connections are closed.
+    /// From five eighths of the margin above the ceiling: only small reads and single writes pass, and stalled
+    /// connections are closed.
     Critical,
 }
 

@@ -15,6 +15,7 @@ use trandb_engine::{Input, Mutation, ShardId};
 use super::{Committed, Error, TransactionSpec, Transactions};
 use crate::{
     Shards,
+    ceiling::Pressure,
     shards::{ShardQueries as _, in_one_layout},
     sync::Instant,
 };
@@ -59,6 +60,10 @@ impl<S: Shards> Transactions<S> {
     /// `home` is the shard that would retain the outcome.
     fn foresee_refusal(&self, spec: &TransactionSpec, home: Option<ShardId>) -> Option<Error> {
         let memory = self.shards.memory();
+        // Even a transaction of deletes leaves records, and may free nothing.
+        if memory.pressure == Pressure::Critical && spec.body.has_writes() {
+            return Some(Error::Overloaded);
+        }
         if memory.has_full_outcomes()
             && home.is_some_and(|home| self.full_homes.lock().contains(&home))
         {

@@ -33,6 +33,8 @@ pub(super) struct Acceptor<S> {
     settings: Settings,
     /// Permits for further connections within the limit.
     permits: Arc<Semaphore>,
+    /// Permits for the connections that begin while the memory is overfull. Older ones, such as watches, hold none.
+    overfull_permits: Arc<Semaphore>,
     http2_limits: RequestLimits,
     overflow: Overflow,
     probation: Probation,
@@ -48,6 +50,7 @@ impl<S: Service> Acceptor<S> {
             app,
             filter: RequestFilter::new(&settings.allowed_hosts, is_loopback),
             permits: Arc::new(Semaphore::new(settings.connections_max)),
+            overfull_permits: Arc::new(Semaphore::new(FEW_CONNECTIONS)),
             http2_limits: RequestLimits::new(settings.connections_max),
             overflow: Overflow::for_limit(settings.connections_max),
             probation: Probation::default(),
@@ -103,7 +106,9 @@ impl<S: Service> Acceptor<S> {
         filter.client = Some(client);
         let (state, limits) = (ConnectionState::default(), self.http2_limits.clone());
         let is_overfull = app.in_flight().ceiling().pressure() >= Pressure::Overfull;
-        let has_memory = !is_overfull || self.open_connections() < FEW_CONNECTIONS;
+        let overfull_permit =
+            is_overfull.then(|| Arc::clone(&self.overfull_permits).try_acquire_owned());
+        let has_memory = overfull_permit.as_ref().is_none_or(Result::is_ok);
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let Some(permit) = permit.ok().filter(|_| has_memory) else {
             app.metrics().connection_refused();
@@ -120,7 +125,7 @@ impl<S: Service> Acceptor<S> {
             self.overflow.spawn(async { log_failure(served.await) });
             return false;
         };
-        let open = (permit, app.metrics().track_connection());
+        let open = (permit, overfull_permit, app.metrics().track_connection());
         let drain = drain.map(watch::Sender::subscribe);
         let served = serve_socket(stream, app, settings, filter, state.clone(), limits, drain);
         let task = tokio::spawn(async {

@@ -18,7 +18,7 @@ use tokio::{
 };
 use trandb_database::ceiling::{Ceiling, Pressure};
 
-/// This many connections may stay open whatever the pressure.
+/// This many new connections are served at a time, whatever the pressure.
 pub const FEW_CONNECTIONS: usize = 64;
 
 /// The pause after connections were told to close.
@@ -33,7 +33,7 @@ const READ_BYTES_MAX: usize = 8 * 1024 - 1;
 pub(super) async fn close_during_shortages(ceiling: &Ceiling, drain: &watch::Sender<()>) {
     loop {
         ceiling.reached(Pressure::Refusing).await;
-        if drain.receiver_count() > FEW_CONNECTIONS {
+        if drain.receiver_count() >= FEW_CONNECTIONS {
             drain.send_replace(());
             sleep(CLOSE_INTERVAL).await;
         } else {
@@ -135,9 +135,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn shortage_closes_connections_only_if_they_are_many() {
         for (pressure, count, are_closed) in [
-            (Pressure::Shedding, FEW_CONNECTIONS + 1, false),
-            (Pressure::Refusing, FEW_CONNECTIONS, false),
-            (Pressure::Refusing, FEW_CONNECTIONS + 1, true),
+            (Pressure::Shedding, FEW_CONNECTIONS, false),
+            (Pressure::Refusing, FEW_CONNECTIONS - 1, false),
+            (Pressure::Refusing, FEW_CONNECTIONS, true),
         ] {
             let (ceiling, drain) = (Ceiling::at(1 << 30), watch::Sender::new(()));
             let open: Vec<_> = (0..count).map(|_| drain.subscribe()).collect();

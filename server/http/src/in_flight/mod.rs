@@ -56,7 +56,8 @@ const SMALL_UPLOAD_BYTES: u64 = 64 * 1024;
 /// The same under critical pressure.
 const CRITICAL_UPLOAD_BYTES: u64 = 2 * 1024;
 
-/// An upload of up to this size may use the margin like a result, in bytes. The largest transaction of deletes fits.
+/// An upload of up to this size may use the margin like a result, in bytes. The largest transaction of deletes fits,
+/// unless its keys are escaped.
 const DELETES_UPLOAD_BYTES: u64 = 1280 * 1024;
 
 /// The bytes in flight and their limit.

@@ -1,8 +1,15 @@
 //! Chooses among the states in a directory: the moments of a continuous backup, and single backups.
 //!
-//! The newest state is taken, unless the database seems to have lost data before it. The user must then name a state.
-//! There are two signs of a loss: an earlier state has more than twice the keys, or the newest chain follows a gap in
-//! which the database may have lost data. All functions block for the disk.
+//! The newest state is taken, unless there is doubt that the user wants it. The user must then name a state.
+//!
+//! | doubt | why |
+//! |---|---|
+//! | An earlier state has more than twice the keys. | The database may have lost its data. |
+//! | The newest chain follows a gap in which the database may have lost data. | The same. |
+//! | Another state cannot be read. | It may be newer or larger. |
+//! | The newest state lies in the future, and another does not. | A wrong clock may have dated it. |
+//!
+//! All functions block for the disk.
 
 use std::{
     cmp::Reverse,
@@ -55,9 +62,8 @@ impl State {
         Ok(Archive::new(&self.path).find(first)?.into())
     }
 
-    /// Returns `None` if the state cannot be restored.
-    fn count_keys(&self) -> Option<u64> {
-        self.open().and_then(|mut it| it.count_keys()).ok()
+    fn count_keys(&self) -> Result<u64, Failure> {
+        self.open()?.count_keys()
     }
 }
 
@@ -80,11 +86,12 @@ pub(super) fn choose(
     let choice = match wanted {
         Wanted::Moment(choice) => choice,
         Wanted::Newest | Wanted::File(_) => {
-            let files = single_backups(directory, warnings)?;
+            let mut unread = Vec::new();
+            let files = single_backups(directory, &mut unread)?;
             let is_wanted = |it: &&State| matches!(wanted, Wanted::File(time) if time == it.time);
             return match files.iter().find(is_wanted) {
                 Some(file) => Ok((file.open()?, file.clone())),
-                None => newest(directory, &files, warnings),
+                None => newest(directory, &files, unread, warnings),
             };
         }
     };
@@ -136,14 +143,19 @@ pub(super) fn single_backups(
 fn newest(
     directory: &Path,
     files: &[State],
+    mut unread: Vec<String>,
     warnings: &mut Vec<String>,
 ) -> Result<(Origin, State), Failure> {
     let archive = Archive::new(directory);
     let (last, gaps) = match archive.find(Choice::Last) {
         Ok(last) => (Some(last), archive.gaps()?),
         Err(Error::Empty(_)) if !files.is_empty() => (None, None),
-        Err(error) => return Err(with_alternatives(error, files)),
+        Err(error) => {
+            warnings.append(&mut unread);
+            return Err(with_alternatives(error, files));
+        }
     };
+    unread.extend(archive.obvious_defects()?.iter().map(Error::to_string));
     let ends = gaps.iter().flat_map(|gaps| gaps.ends_before.clone());
     let mut earlier: Vec<_> = ends.map(|end| State::moment(directory, end)).collect();
     earlier.extend_from_slice(files);
@@ -159,42 +171,80 @@ fn newest(
         }
     };
     earlier.sort_by_key(|state| Reverse(state.time));
-    check_size(&mut origin, &newest, &earlier)?;
+    check_doubts(&mut origin, &newest, &earlier, unread)?;
     warnings.extend(gaps.map(|gaps| check_gaps(&gaps, &newest)).transpose()?);
     Ok((origin, newest))
 }
 
-/// Fails if the `newest` state is damaged, or has lost most keys of the `earlier` ones, which are ordered newest first.
-fn check_size(origin: &mut Origin, newest: &State, earlier: &[State]) -> Result<(), Failure> {
-    if earlier.is_empty() {
+/// Returns the newest of `states` that has not lost most keys, with its number of keys and the greatest such number.
+/// `states` are ordered newest first. `unread` gets the failures of those that cannot be read.
+fn last_large<'a>(states: &'a [State], unread: &mut Vec<String>) -> Option<(&'a State, u64, u64)> {
+    // The size of a file does not tell its number of keys.
+    let mut counted = Vec::new();
+    for state in states {
+        match state.count_keys() {
+            Ok(keys) => counted.push((state, keys)),
+            Err(failure) => unread.push(failure.summary()),
+        }
+    }
+    let most = counted.iter().map(|(_, keys)| *keys).max()?;
+    let (state, keys) = counted
+        .into_iter()
+        .find(|(_, keys)| !is_small(*keys, most))?;
+    Some((state, keys, most))
+}
+
+fn is_small(keys: u64, most: u64) -> bool {
+    keys * SHRINKAGE_MAX < most
+}
+
+/// Fails if the `newest` state is damaged, or if the `earlier` or `unread` ones cast doubt on it. `earlier` is ordered
+/// newest first.
+fn check_doubts(
+    origin: &mut Origin,
+    newest: &State,
+    earlier: &[State],
+    mut unread: Vec<String>,
+) -> Result<(), Failure> {
+    if earlier.is_empty() && unread.is_empty() {
         return Ok(());
     }
-    let counted = || earlier.iter().filter_map(|it| Some((it, it.count_keys()?)));
-    let keys = origin
-        .count_keys()
-        .map_err(|failure| match counted().next() {
-            Some((state, _)) => failure.with_hint(format!("the next older state is `{state}`")),
-            None => failure,
-        })?;
-    // The size of a file does not tell its number of keys.
-    let counted: Vec<_> = counted().collect();
-    let most = counted.iter().map(|(_, keys)| *keys).max().unwrap_or(0);
-    let is_small = |keys: u64| keys * SHRINKAGE_MAX < most;
-    if is_small(keys)
-        && let Some((before, keys_before)) = counted.into_iter().find(|(_, keys)| !is_small(*keys))
-    {
-        let what = format!(
-            "the newest state has {}, but that of {} has {}: the database may have lost its data in between",
-            format_key_count(keys),
-            before.time,
-            format_key_count(keys_before)
-        );
-        let hint = format!(
-            "for the earlier state, restore `{before}`; for the newest, restore `{newest}`"
-        );
-        return Err(Failure::refused(Refusal::ChoiceNeeded, what).with_hint(hint));
-    }
-    Ok(())
+    let (now, large) = (Time::now(), last_large(earlier, &mut unread));
+    let keys = origin.count_keys().map_err(|failure| {
+        let hint = large.map(|(state, ..)| format!("the best older state is `{state}`"));
+        hint.into_iter().fold(failure, Failure::with_hint)
+    })?;
+    let size = format!("the newest state has {}", format_key_count(keys));
+    let past = earlier.iter().find(|state| !state.time.is_ahead_of(now));
+    let (what, other) = match (large, unread.first()) {
+        (Some((before, keys_before, most)), _) if is_small(keys, most) => {
+            let (time, keys_before) = (before.time, format_key_count(keys_before));
+            let what = format!(
+                "{size}, but that of {time} has {keys_before}: the database may have lost its data in between"
+            );
+            (what, Some(before))
+        }
+        (_, Some(cause)) => {
+            let what = format!(
+                "{size}, but another state cannot be read, and may be newer or larger: {cause}"
+            );
+            (what, None)
+        }
+        _ if newest.time.is_ahead_of(now) && past.is_some() => {
+            let what = format!(
+                "the newest state is dated {}, in the future: it may be an old one",
+                newest.time
+            );
+            (what, past)
+        }
+        _ => return Ok(()),
+    };
+    let other = other.map(|state| format!("for the earlier state, restore `{state}`; "));
+    let hint = format!(
+        "{}for the newest, restore `{newest}`",
+        other.unwrap_or_default()
+    );
+    Err(Failure::refused(Refusal::ChoiceNeeded, what).with_hint(hint))
 }
 
 /// Returns a warning of the gaps, or fails if the user may want a moment before them.
@@ -217,7 +267,7 @@ fn check_gaps(gaps: &Gaps, newest: &State) -> Result<String, Failure> {
 fn with_alternatives(error: Error, files: &[State]) -> Failure {
     let moments = "`trandb backup verify` shows the moments that --at can still restore";
     let moments = error.is_damage().then(|| moments.to_owned());
-    let file = files.first();
-    let file = file.map(|file| format!("the single backup {file} is of {}", file.time));
+    let file = last_large(files, &mut Vec::new());
+    let file = file.map(|(file, ..)| format!("the single backup {file} is of {}", file.time));
     (moments.into_iter().chain(file)).fold(error.into(), Failure::with_hint)
 }
