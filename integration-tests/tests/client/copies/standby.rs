@@ -221,6 +221,7 @@ async fn copy_from_a_cluster_that_is_killed_at_any_step_goes_on_unless_the_clust
         let killed = fuse.guard(run(&source, target.client_with(&fuse), None));
         killed.await;
         let copied = target.client().get("k").await.expect("read");
+        sleep(Duration::from_secs(1)).await;
         if goes_back {
             let older = async |client: &Client| drop(client.put("k", "older").await);
             source.restart(Loss::Writes, older).await;
