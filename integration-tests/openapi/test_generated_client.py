@@ -97,6 +97,7 @@ def call_transactions(api):
     assert found.version == page.values[0].version == committed.versions["k"]
     assert api("transaction_status", 200, used).body.outcome == "committed"
     assert api("abort_transaction", 200, uuid4()).body.outcome == "not_committed"
+    assert api("list_claims", 200).body.claims == []
 
     snapshot = api("open_snapshot", 200, body=models.SnapshotRequest(prefix="k")).body.snapshot
     session = api("open_session", 200, body=models.SessionRequest(ttl=600)).body.session
