@@ -1,5 +1,6 @@
 """Phases with many connections: idle ones, clients that do not read, and slow uploads."""
 
+import json
 import math
 import select
 import time
@@ -56,6 +57,18 @@ def use_pool(phase: Phase, _: Dataset) -> None:
             for client in members:
                 client.receive(also=[MEMORY_FULL])
         phase.trial.sleep(phase.remaining())
+
+
+def contend(phase: Phase, _: Dataset) -> None:
+    """All clients delete the same keys at once, so that their transactions wait for each other."""
+    keys = range(phase.random.choice((16, 1000, 1000)))
+    body = json.dumps({"writes": [{"op": "delete", "key": f"{LOOSE_PREFIX}{key}"} for key in keys]}).encode()
+    with crowd(phase, phase.random.choice((300, 900))) as clients:
+        for _step in phase.steps(20):
+            for client in clients:
+                client.send("POST", "/transactions", body)
+            for client in clients:
+                client.receive()
 
 
 def pipeline(phase: Phase, data: Dataset) -> None:

@@ -31,6 +31,7 @@ PHASES: dict[str, Callable[[Phase, Dataset], None]] = {
     "watches": reads.watch,
     "idle": crowds.idle,
     "pool": crowds.use_pool,
+    "contention": crowds.contend,
     "pipelines": crowds.pipeline,
     "uploads": crowds.upload_slowly,
     "backup": operations.back_up,

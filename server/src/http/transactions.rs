@@ -89,6 +89,7 @@ pub(super) async fn commit<S: Shards>(
         .and_then(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
     let room = async {
+        permit.book_work(body.keys().count())?;
         in_flight.check_leaders(&inner.database, body.keys(), Some(&body))?;
         in_flight
             .admit(

@@ -214,6 +214,12 @@ impl Archive {
         }])
     }
 
+    /// Whether `directory` has the name of a chain. An archive ignores all other directories in it.
+    pub fn has_name_of_chain(directory: &Path) -> bool {
+        let name = directory.file_name().and_then(|name| name.to_str());
+        name.and_then(Time::from_file_name).is_some()
+    }
+
     /// Whether `file` is the base of a chain, so that it lacks the changes beside it.
     pub fn is_base(file: &Path) -> bool {
         let file = fs::canonicalize(file).unwrap_or_default();

@@ -259,19 +259,58 @@ fn directory_gives_its_newest_backup_unless_that_has_lost_most_keys() {
 }
 
 #[test]
-fn small_or_stale_backup_is_never_restored_unasked() {
-    const YEAR_2100: usize = 4_102_444_800;
-    let whole = frames_at(1_000, vec![block(1, 100)]).concat();
-    for (length, time) in [0, 5, whole.len() / 2, whole.len() - 1, whole.len()]
-        .map(|length| (length, if length == whole.len() { YEAR_2100 } else { 2 }))
+fn worse_backup_is_never_restored_unasked() {
+    const YEAR_2100: u64 = 4_102_444_800_000;
+    let good = frames_at(2_000, vec![block(1, 100)]).concat();
+    let bad = |time, extra: Option<(&str, &str)>| {
+        let mut block = block(2, 60);
+        block.extend(extra.map(|(key, text)| {
+            let value = Value::try_from(text.as_bytes().to_vec()).expect("small");
+            (Key::new(key).expect("legal"), value, None)
+        }));
+        frames_at(time, vec![block]).concat()
+    };
+    let damaged = [0, 5, good.len() / 2, good.len() - 1]
+        .map(|length| ("good.backup", &good[..length], bad(3_000, None)));
+    let overlooked = [
+        ("good.backup.gz", &b"compressed"[..]),
+        ("n2/good.backup", &good),
+        ("continuous/2030-01-31T12.00.00.000Z/good.backup", &good),
+    ]
+    .map(|(name, bytes)| (name, bytes, bad(1_000, None)));
+    let outranked = [
+        bad(YEAR_2100, None),
+        bad(3_000, Some((RESTORE_KEY, "{}"))),
+        bad(
+            3_000,
+            Some(("trandb/mirror", r#"{"prefix":"","time":3000}"#)),
+        ),
+        bad(
+            3_000,
+            Some((
+                "trandb/mirror",
+                r#"{"prefix":"","time":1000,"cursor":"any"}"#,
+            )),
+        ),
+    ]
+    .map(|bad| ("good.backup", &good[..], bad));
+    for (case, (name, good, bad)) in damaged
+        .into_iter()
+        .chain(overlooked)
+        .chain(outranked)
+        .enumerate()
     {
         let (folder, fake) = (tempfile::tempdir().expect("a folder"), Fake::start());
-        let path = folder.path().to_str().expect("UTF-8");
-        fs::write(folder.path().join("good.backup"), &whole[..length]).expect("writable");
-        save(&folder, "bad.backup", time, 60);
+        let (path, file) = (
+            folder.path().to_str().expect("UTF-8"),
+            folder.path().join(name),
+        );
+        fs::create_dir_all(file.parent().expect("a folder")).expect("writable");
+        fs::write(file, good).expect("writable");
+        fs::write(folder.path().join("bad.backup"), bad).expect("writable");
         let error = trandb_at(&fake.url(), &["restore", path, "--json"]).fails_with(4);
         for part in ["choice_needed", "/good.backup", "/bad.backup"] {
-            assert!(error.contains(part), "{length}: {error}");
+            assert!(error.contains(part), "{case}: {error}");
         }
         assert_eq!(fake.entries(), BTreeMap::new());
     }

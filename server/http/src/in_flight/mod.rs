@@ -3,8 +3,8 @@
 //! A request holds one [`Permit`] from its first byte to the last byte of its response. The permit grows with the
 //! request's body, then by an [estimate](crate::results) of a large result, and is resized when the result is known.
 //! Estimates may fill half of the limit, and one read and one write are admitted beyond that. Small bodies have a
-//! reserve, so that a few large ones stop no other client. Large bodies and results must also fit below the memory
-//! [ceiling](trandb_database::ceiling).
+//! reserve, so that a few large ones stop no other client. Large bodies, large results and the work on many keys must
+//! also fit below the memory [ceiling](trandb_database::ceiling).
 
 use std::{
     collections::BTreeSet,
@@ -59,6 +59,12 @@ const CRITICAL_UPLOAD_BYTES: u64 = 2 * 1024;
 /// An upload of up to this size may use the margin like a result, in bytes. The largest transaction of deletes fits,
 /// unless its keys are escaped.
 const DELETES_UPLOAD_BYTES: u64 = 1280 * 1024;
+
+/// An upper bound of the memory that a running transaction takes for each of its keys, in bytes.
+const WORK_BYTES_PER_KEY: u64 = 1024;
+
+/// A transaction with up to this many keys needs no room for its work.
+const FEW_KEYS: usize = 4;
 
 /// The bytes in flight and their limit.
 #[derive(Debug)]
@@ -122,6 +128,7 @@ struct Large {
     estimate: u64,
     spare: Option<OwnedSemaphorePermit>,
     body: Option<Booking>,
+    work: Option<Booking>,
     result: Option<Booking>,
 }
 
@@ -411,7 +418,7 @@ impl Permit {
                 .fetch_sub(take(&mut self.in_reserve), Ordering::Relaxed);
         }
         if let Some(large) = &mut self.large {
-            large.body = None;
+            (large.body, large.work) = (None, None);
             all.estimates
                 .fetch_sub(take(&mut large.estimate), Ordering::Relaxed);
             if let Some(booking) = large.result.take() {
@@ -419,6 +426,17 @@ impl Permit {
                 all.estimate_ended.notify_waiters();
             }
         }
+    }
+
+    /// Books the memory for the work on a transaction with this many `keys`, until its result is known. That is about ten
+    /// times the size of its body, if the values are small.
+    pub fn book_work(&mut self, keys: usize) -> Result<(), NoRoom> {
+        if keys > FEW_KEYS {
+            let bytes = keys as u64 * WORK_BYTES_PER_KEY;
+            let work = Booking::for_result(&self.counter.ceiling, bytes);
+            self.large().work = Some(work.ok_or(NoRoom::Full)?);
+        }
+        Ok(())
     }
 
     /// Reserves `bytes` more for a request's body.

@@ -246,3 +246,19 @@ async fn ranges_are_measured_near_the_ceiling() {
         );
     }
 }
+
+#[test]
+fn work_on_many_keys_fits_below_the_ceiling_until_it_ends() {
+    let ceiling = Arc::new(Ceiling::at(100 * MIB));
+    ceiling.record(ceiling.bytes());
+    let in_flight = InFlightBytes::under(ceiling, 64 * MIB);
+    let begin = |keys| {
+        let mut permit = in_flight.empty_permit();
+        permit.book_work(keys).map(|()| permit)
+    };
+    let mut running: Vec<_> = (0..100).map_while(|_| begin(1024).ok()).collect();
+    assert_eq!(running.len(), 15);
+    assert!(begin(FEW_KEYS).is_ok() && begin(FEW_KEYS + 1).is_err());
+    running[0].resize_for_write(0);
+    assert!(begin(1024).is_ok());
+}

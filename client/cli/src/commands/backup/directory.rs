@@ -1,15 +1,7 @@
 //! Chooses among the states in a directory: the moments of a continuous backup, and single backups.
 //!
-//! The newest state is taken, unless there is doubt that the user wants it. The user must then name a state.
-//!
-//! | doubt | why |
-//! |---|---|
-//! | An earlier state has more than twice the keys. | The database may have lost its data. |
-//! | The newest chain follows a gap in which the database may have lost data. | The same. |
-//! | Another state cannot be read. | It may be newer or larger. |
-//! | The newest state lies in the future, and another does not. | A wrong clock may have dated it. |
-//!
-//! All functions block for the disk.
+//! The newest state is taken, unless there is a [doubt](super::doubts) that the user wants it, or it follows a gap in
+//! which the database may have lost data. The user must then name a state. All functions block for the disk.
 
 use std::{
     cmp::Reverse,
@@ -20,14 +12,15 @@ use std::{
 
 use trandb_archive::{Archive, Choice, Error, Gaps, Time, backup_time};
 
-use super::{file::BackupFile, origin::Origin};
-use crate::{
-    failure::{Failure, Refusal},
-    io::progress::format_key_count,
+use super::{
+    doubts::{self, Others},
+    file::BackupFile,
+    origin::Origin,
 };
+use crate::failure::{Failure, Refusal};
 
-/// The factor by which an earlier state may have more keys than the newest. Regular backups are pruned by the same.
-const SHRINKAGE_MAX: u64 = 2;
+/// The number of levels of other directories that are searched for backups.
+const SEARCHED_LEVELS: usize = 3;
 
 /// The state that the user or an interrupted restore asks for.
 #[derive(Debug, Clone, Copy)]
@@ -54,16 +47,12 @@ impl State {
         Self { time, path, bytes }
     }
 
-    fn open(&self) -> Result<Origin, Failure> {
+    pub(super) fn open(&self) -> Result<Origin, Failure> {
         if self.bytes.is_some() {
             return BackupFile::open(&self.path).map(Origin::from);
         }
         let first = Choice::At(self.time, Some(NonZeroUsize::MIN));
         Ok(Archive::new(&self.path).find(first)?.into())
-    }
-
-    fn count_keys(&self) -> Result<u64, Failure> {
-        self.open()?.count_keys()
     }
 }
 
@@ -109,10 +98,11 @@ pub(super) fn choose(
         return Err(failure.with_hint("name one of its files, or leave --at out for the newest"));
     }
     files.retain(|file| !matches!(choice, Choice::At(at, _) if at < file.time));
-    Err(with_alternatives(error, &files))
+    Err(with_alternatives(error, directory, &files))
 }
 
-/// Returns the single backups of `directory`, newest first. They may have any name that is not hidden.
+/// Returns the single backups of `directory`, newest first. They may have any name that is not hidden. `warnings` gets
+/// everything else that may be a backup.
 pub(super) fn single_backups(
     directory: &Path,
     warnings: &mut Vec<String>,
@@ -120,14 +110,23 @@ pub(super) fn single_backups(
     let cannot_list = |error| Failure::local(format!("cannot use {}", directory.display()), &error);
     let mut files = Vec::new();
     for entry in fs::read_dir(directory).map_err(cannot_list)? {
-        let entry = entry.map_err(cannot_list)?;
-        let (path, name) = (entry.path(), entry.file_name());
-        let metadata = path.metadata().ok().filter(fs::Metadata::is_file);
-        let bytes = metadata.map(|it| it.len());
-        if bytes.is_none() || name.as_encoded_bytes().starts_with(b".") || Archive::is_base(&path) {
+        let path = entry.map_err(cannot_list)?.path();
+        if is_hidden(&path)
+            || Archive::is_base(&path)
+            || Archive::has_name_of_chain(&path) && path.is_dir()
+        {
             continue;
         }
-        let has_other_name = path.extension().is_none_or(|it| it != "backup");
+        let Some(metadata) = path.metadata().ok().filter(fs::Metadata::is_file) else {
+            let found = find_backup(&path, SEARCHED_LEVELS);
+            warnings.extend(
+                found.map(|it| {
+                    format!("{} is not among the states of this directory", it.display())
+                }),
+            );
+            continue;
+        };
+        let (bytes, has_other_name) = (Some(metadata.len()), !has_name_of_backup(&path));
         match backup_time(&path) {
             Ok(time) => files.push(State { time, path, bytes }),
             Err(error) if error.is_damage() && has_other_name => {}
@@ -138,6 +137,33 @@ pub(super) fn single_backups(
     }
     files.sort_by_key(|file| Reverse((file.time, file.path.clone())));
     Ok(files)
+}
+
+fn is_hidden(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+fn has_name_of_backup(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.to_string_lossy().contains(".backup"))
+}
+
+/// Returns something at `path`, or up to `levels` below it, that may be a backup or may hold one.
+fn find_backup(path: &Path, levels: usize) -> Option<PathBuf> {
+    if is_hidden(path) || path.ends_with("lost+found") {
+        return None;
+    } else if has_name_of_backup(path) {
+        return Some(path.to_owned());
+    } else if levels == 0 || !path.is_dir() {
+        return None;
+    }
+    let Ok(entries) = fs::read_dir(path) else {
+        return Some(path.to_owned());
+    };
+    entries
+        .flatten()
+        .find_map(|entry| find_backup(&entry.path(), levels - 1))
 }
 
 fn newest(
@@ -152,7 +178,7 @@ fn newest(
         Err(Error::Empty(_)) if !files.is_empty() => (None, None),
         Err(error) => {
             warnings.append(&mut unread);
-            return Err(with_alternatives(error, files));
+            return Err(with_alternatives(error, directory, files));
         }
     };
     unread.extend(archive.obvious_defects()?.iter().map(Error::to_string));
@@ -171,80 +197,11 @@ fn newest(
         }
     };
     earlier.sort_by_key(|state| Reverse(state.time));
-    check_doubts(&mut origin, &newest, &earlier, unread)?;
+    if !(earlier.is_empty() && unread.is_empty()) {
+        doubts::check(&mut origin, &newest, &Others::read(&earlier, unread))?;
+    }
     warnings.extend(gaps.map(|gaps| check_gaps(&gaps, &newest)).transpose()?);
     Ok((origin, newest))
-}
-
-/// Returns the newest of `states` that has not lost most keys, with its number of keys and the greatest such number.
-/// `states` are ordered newest first. `unread` gets the failures of those that cannot be read.
-fn last_large<'a>(states: &'a [State], unread: &mut Vec<String>) -> Option<(&'a State, u64, u64)> {
-    // The size of a file does not tell its number of keys.
-    let mut counted = Vec::new();
-    for state in states {
-        match state.count_keys() {
-            Ok(keys) => counted.push((state, keys)),
-            Err(failure) => unread.push(failure.summary()),
-        }
-    }
-    let most = counted.iter().map(|(_, keys)| *keys).max()?;
-    let (state, keys) = counted
-        .into_iter()
-        .find(|(_, keys)| !is_small(*keys, most))?;
-    Some((state, keys, most))
-}
-
-fn is_small(keys: u64, most: u64) -> bool {
-    keys * SHRINKAGE_MAX < most
-}
-
-/// Fails if the `newest` state is damaged, or if the `earlier` or `unread` ones cast doubt on it. `earlier` is ordered
-/// newest first.
-fn check_doubts(
-    origin: &mut Origin,
-    newest: &State,
-    earlier: &[State],
-    mut unread: Vec<String>,
-) -> Result<(), Failure> {
-    if earlier.is_empty() && unread.is_empty() {
-        return Ok(());
-    }
-    let (now, large) = (Time::now(), last_large(earlier, &mut unread));
-    let keys = origin.count_keys().map_err(|failure| {
-        let hint = large.map(|(state, ..)| format!("the best older state is `{state}`"));
-        hint.into_iter().fold(failure, Failure::with_hint)
-    })?;
-    let size = format!("the newest state has {}", format_key_count(keys));
-    let past = earlier.iter().find(|state| !state.time.is_ahead_of(now));
-    let (what, other) = match (large, unread.first()) {
-        (Some((before, keys_before, most)), _) if is_small(keys, most) => {
-            let (time, keys_before) = (before.time, format_key_count(keys_before));
-            let what = format!(
-                "{size}, but that of {time} has {keys_before}: the database may have lost its data in between"
-            );
-            (what, Some(before))
-        }
-        (_, Some(cause)) => {
-            let what = format!(
-                "{size}, but another state cannot be read, and may be newer or larger: {cause}"
-            );
-            (what, None)
-        }
-        _ if newest.time.is_ahead_of(now) && past.is_some() => {
-            let what = format!(
-                "the newest state is dated {}, in the future: it may be an old one",
-                newest.time
-            );
-            (what, past)
-        }
-        _ => return Ok(()),
-    };
-    let other = other.map(|state| format!("for the earlier state, restore `{state}`; "));
-    let hint = format!(
-        "{}for the newest, restore `{newest}`",
-        other.unwrap_or_default()
-    );
-    Err(Failure::refused(Refusal::ChoiceNeeded, what).with_hint(hint))
 }
 
 /// Returns a warning of the gaps, or fails if the user may want a moment before them.
@@ -264,10 +221,16 @@ fn check_gaps(gaps: &Gaps, newest: &State) -> Result<String, Failure> {
 }
 
 /// Adds the states that are left to the `error` of an archive. `files` are ordered newest first.
-fn with_alternatives(error: Error, files: &[State]) -> Failure {
-    let moments = "`trandb backup verify` shows the moments that --at can still restore";
-    let moments = error.is_damage().then(|| moments.to_owned());
-    let file = last_large(files, &mut Vec::new());
-    let file = file.map(|(file, ..)| format!("the single backup {file} is of {}", file.time));
+fn with_alternatives(error: Error, directory: &Path, files: &[State]) -> Failure {
+    let verified = error.is_damage().then(|| Archive::new(directory).verify());
+    let last = verified.and_then(|it| Some(it.ok()?.periods.last()?.last));
+    let moments = last.map(|last| {
+        let last = State::moment(directory, last);
+        format!("`trandb backup verify` shows the moments that --at can still restore, and the last is `{last}`")
+    });
+    let files = Others::read(files, Vec::new());
+    let file = files
+        .best()
+        .map(|(file, it)| format!("the single backup {file} is of {}", it.time));
     (moments.into_iter().chain(file)).fold(error.into(), Failure::with_hint)
 }

@@ -3,6 +3,7 @@
 //! Tests: `tests/it/backup.rs` and `integration-tests/tests/cluster/backups.rs`.
 
 mod directory;
+mod doubts;
 mod download;
 mod file;
 mod follow;

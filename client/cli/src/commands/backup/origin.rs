@@ -1,7 +1,7 @@
 //! The source of the keys that a restore reads: a backup, or one moment of a continuous backup.
 
-use trandb_archive::{Moment, MomentPlace, Origin as _, Time};
-use trandb_backup::Block;
+use trandb_archive::{MirrorState, Moment, MomentPlace, Origin as _, STATE_KEY, Time};
+use trandb_backup::{Block, RESTORE_KEY};
 
 use super::{
     file::BackupFile,
@@ -15,6 +15,16 @@ pub(super) struct Opened {
     /// The file or archive that was chosen in a directory.
     pub(super) from: Option<String>,
     pub(super) warnings: Vec<String>,
+}
+
+/// The facts that only the keys of an origin tell.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contents {
+    pub(super) keys: u64,
+    /// The time of the data. The copy of a mirror of all keys has the moment of that mirror.
+    pub(super) time: Time,
+    /// False for the copy of an unfinished restore, or of an inconsistent mirror.
+    pub(super) is_whole: bool,
 }
 
 /// All methods block for the disk.
@@ -37,12 +47,27 @@ impl From<Moment> for Origin {
 
 impl Origin {
     /// Reads all keys, and returns to the first.
-    pub(super) fn count_keys(&mut self) -> Result<u64, Failure> {
-        let mut keys = 0;
+    pub(super) fn contents(&mut self) -> Result<Contents, Failure> {
+        let (mut keys, mut mirror, mut has_record) = (0, None, false);
         while let Some(block) = self.next_block()? {
             keys += block.len() as u64;
+            for (key, value, _) in &block {
+                match key.as_str() {
+                    STATE_KEY => mirror = MirrorState::parse(value.as_bytes()),
+                    RESTORE_KEY => has_record = true,
+                    _ => {}
+                }
+            }
         }
-        self.rewind().map(|()| keys)
+        let is_whole = !has_record && mirror.as_ref().is_none_or(MirrorState::is_consistent);
+        let of_all_keys = mirror.filter(|state| state.prefix().is_empty());
+        let time = of_all_keys.map_or(self.time(), |state| state.time());
+        self.rewind()?;
+        Ok(Contents {
+            keys,
+            time,
+            is_whole,
+        })
     }
 
     /// Removes the progress bar, and returns the counts of the last reading.
