@@ -235,7 +235,7 @@ tests:
           - exp_labels: {severity: warning, job: "trandb", instance: "n1"}
             exp_annotations:
               summary: "n1 takes more than 85 % of its memory ceiling."
-              description: "`trandb doctor` shows what takes the memory. Reduce that use, or give the server more memory."
+              description: "Run `trandb doctor` to see what takes the memory. Reduce that use, or give the server more memory."
 
   - interval: 1m
     input_series:

@@ -107,7 +107,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} takes more than 85 % of its memory ceiling."
-          description: "`trandb doctor` shows what takes the memory. Reduce that use, or give the server more memory."
+          description: "Run `trandb doctor` to see what takes the memory. Reduce that use, or give the server more memory."
 
       - alert: TranDBOutcomesNearlyFull
         expr: trandb_outcomes_bytes / trandb_outcomes_max_bytes > 0.9

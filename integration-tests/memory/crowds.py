@@ -64,11 +64,13 @@ def contend(phase: Phase, _: Dataset) -> None:
     keys = range(phase.random.choice((16, 1000, 1000)))
     body = json.dumps({"writes": [{"op": "delete", "key": f"{LOOSE_PREFIX}{key}"} for key in keys]}).encode()
     with crowd(phase, phase.random.choice((300, 900))) as clients:
+        for step in phase.steps(len(clients)):
+            clients[step].request("GET", "/keys/absent", also=["key_not_found"])
         for _step in phase.steps(20):
             for client in clients:
                 client.send("POST", "/transactions", body)
             for client in clients:
-                client.receive()
+                client.receive(also=["lock_timeout"])
 
 
 def pipeline(phase: Phase, data: Dataset) -> None:
