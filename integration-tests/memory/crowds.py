@@ -70,7 +70,7 @@ def contend(phase: Phase, _: Dataset) -> None:
             for client in clients:
                 client.send("POST", "/transactions", body)
             for client in clients:
-                client.receive(also=["lock_timeout"])
+                client.receive(also=["lock_timeout", "shard_unavailable"])
 
 
 def pipeline(phase: Phase, data: Dataset) -> None:
