@@ -5,8 +5,7 @@
 
 use std::{
     cmp::Reverse,
-    fmt, fs,
-    num::NonZeroUsize,
+    fs,
     path::{Path, PathBuf},
 };
 
@@ -14,8 +13,8 @@ use trandb_archive::{Archive, Choice, Error, Gaps, Time, backup_time};
 
 use super::{
     doubts::{self, Others},
-    file::BackupFile,
     origin::Origin,
+    state::State,
 };
 use crate::failure::{Failure, Refusal};
 
@@ -29,41 +28,6 @@ pub(super) enum Wanted {
     Moment(Choice),
     /// The single backup of this time, or else the newest state.
     File(Time),
-}
-
-/// The keys of one time.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct State {
-    time: Time,
-    /// The single backup, or the archive.
-    pub(super) path: PathBuf,
-    /// The size of a single backup; `None` for a moment.
-    bytes: Option<u64>,
-}
-
-impl State {
-    fn moment(directory: &Path, time: Time) -> Self {
-        let (path, bytes) = (directory.to_owned(), None);
-        Self { time, path, bytes }
-    }
-
-    pub(super) fn open(&self) -> Result<Origin, Failure> {
-        if self.bytes.is_some() {
-            return BackupFile::open(&self.path).map(Origin::from);
-        }
-        let first = Choice::At(self.time, Some(NonZeroUsize::MIN));
-        Ok(Archive::new(&self.path).find(first)?.into())
-    }
-}
-
-/// Displays the arguments that name the state.
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.bytes {
-            Some(_) => write!(f, "{}", self.path.display()),
-            None => write!(f, "{} --at {}", self.path.display(), self.time),
-        }
-    }
 }
 
 /// Opens the `wanted` state of `directory`.

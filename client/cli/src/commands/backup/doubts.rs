@@ -13,8 +13,8 @@ use std::cmp::Reverse;
 use trandb_archive::Time;
 
 use super::{
-    directory::State,
     origin::{Contents, Origin},
+    state::State,
 };
 use crate::{
     failure::{Failure, Refusal},

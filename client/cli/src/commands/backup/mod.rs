@@ -10,6 +10,7 @@ mod follow;
 mod origin;
 mod repair;
 mod restore;
+mod state;
 mod summary;
 
 use std::{path::PathBuf, time::Duration};

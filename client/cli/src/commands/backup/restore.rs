@@ -10,10 +10,11 @@ use tokio::task::spawn_blocking;
 use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Resume, Time, rehearse_restore};
 
 use super::{
-    directory::{self, State, Wanted},
+    directory::{self, Wanted},
     file::BackupFile,
     origin::{Opened, Origin},
     repair::{Newer, Repair},
+    state::State,
 };
 use crate::{
     commands::following::future_warning,
