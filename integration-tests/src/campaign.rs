@@ -17,6 +17,9 @@ use crate::{
 /// Environment variable with the path of a stored scenario to run.
 const SCENARIO_VARIABLE: &str = "TRANDB_SCENARIO";
 
+/// Environment variable that makes a test print its seeds instead of running them.
+const LIST_VARIABLE: &str = "TRANDB_LIST_SEEDS";
+
 /// Runs and validates a scenario per seed. A failing scenario is shrunk unless `TRANDB_SHRINK` is
 /// `no`.
 ///
@@ -133,6 +136,9 @@ fn run_campaign(
     for (number, scenario) in (1..).zip(scenarios) {
         // Before the run, so that a crash of the test process can be traced to it.
         println!("{test}: seed {}", scenario.seed);
+        if env::var_os(LIST_VARIABLE).is_some() {
+            continue;
+        }
         let outcome = run(&scenario);
         if is_single_run(seeds) {
             println!("{scenario}\n{}{}", outcome.trace, outcome.counts);

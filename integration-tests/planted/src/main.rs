@@ -148,7 +148,7 @@ fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.programs {
         let share = share::measure(&mut builder, &entries, arguments.more_seeds, arguments.jobs)?;
         println!("\n{share}\n\ntotal: {} s", began.elapsed().as_secs());
-        return Ok(());
+        return share.check_controls();
     }
     let mut campaign = Campaign::new(arguments.settings(&root), builder, entries);
     let result = campaign.run();

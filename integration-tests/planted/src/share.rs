@@ -1,15 +1,10 @@
 //! The share of the server's planted bugs that random programs find alone.
 //!
-//! One run of all programs for each bug would take a day. So each seed runs with many bugs on at once. If it fails, it
-//! runs again with each half of them, down to single bugs. A bug counts only if a run fails with that bug alone. One bug
-//! may hide another, so the share is a lower bound.
+//! One run of all programs for each bug would take a day. So each seed deals the bugs at random into two groups, and runs
+//! with all bugs of a group on at once. A group that fails is halved, down to single bugs. A bug counts only if a run
+//! fails with that bug alone, and passes without it. One bug may hide another, so the share is a lower bound.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Mutex,
-    time::Duration,
-};
+use std::{cell::OnceCell, collections::BTreeSet, fmt, sync::Mutex, time::Duration};
 
 use anyhow::ensure;
 
@@ -17,9 +12,10 @@ use crate::{
     bug::TestId,
     builder::Builder,
     cargo::Binaries,
+    hash::stable_hash,
     parallel::{self, lock},
     plan::Entry,
-    test_run::{Run, Seeds, TestResult},
+    test_run::{Observation, Run, Seeds, TestResult},
     weave::Change,
 };
 
@@ -46,17 +42,25 @@ const PROGRAMS: [(&str, &str); 11] = [
     ("cluster_simulation", "seeds::deployments"),
 ];
 
-/// A run hangs after this many times the usual time of its test's runs.
-const TIMEOUT_FACTOR: u32 = 8;
-const TIMEOUT_MIN: Duration = Duration::from_secs(8);
+/// The groups into which a seed deals the bugs. With a single group, a bug that is never found would always hide the
+/// same other bugs.
+const GROUPS: usize = 2;
 
-/// The time for all seeds of a test without a bug.
-const CONTROL_TIMEOUT: Duration = Duration::from_hours(2);
+/// A run with bugs hangs after this many times the duration of the run without them, plus the margin.
+const TIMEOUT_FACTOR: u32 = 3;
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(2);
 
-/// The bugs that count, and the test and the seed that have found each.
+/// The time limit of a run whose usual duration is not known.
+const LONG_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// The bugs that count, and what the runs have shown.
 pub(crate) struct Share<'a> {
     entries: Vec<&'a Entry>,
-    found: Mutex<BTreeMap<&'a str, String>>,
+    found: Mutex<BTreeSet<&'a str>>,
+    /// The changed functions that any run has called.
+    reached: Mutex<BTreeSet<String>>,
+    /// The runs that fail without a bug.
+    failures: Mutex<Vec<String>>,
 }
 
 /// Runs the programs with the gate's seeds, and then with `more_seeds` others of each test.
@@ -77,6 +81,8 @@ pub(crate) fn measure<'a>(
     let share = Share {
         entries: entries.iter().copied().filter(counts).collect(),
         found: Mutex::default(),
+        reached: Mutex::default(),
+        failures: Mutex::default(),
     };
     let more = more_seeds.map(|count| Seeds {
         first: Some(2),
@@ -84,7 +90,8 @@ pub(crate) fn measure<'a>(
     });
     for seeds in [Seeds::GATE].into_iter().chain(more) {
         for test in &tests {
-            share.search(&binaries, test, seeds, jobs)?;
+            let seeds = seeds.list(test, &binaries)?;
+            parallel::for_each(jobs, &seeds, |seed| share.search(&binaries, test, seed));
             eprintln!(
                 "after {}: {} of {}",
                 test.test,
@@ -101,128 +108,131 @@ fn crate_of(entry: &Entry) -> Option<&'static str> {
     CRATES.into_iter().find(|folder| file.starts_with(folder))
 }
 
+fn sites(entry: &Entry) -> impl Iterator<Item = &str> {
+    entry.change().into_iter().flat_map(Change::sites)
+}
+
+fn is_reached(entry: &Entry, reached: &BTreeSet<String>) -> bool {
+    sites(entry).any(|site| reached.contains(site))
+}
+
 impl<'a> Share<'a> {
-    fn search(
-        &self,
-        binaries: &Binaries,
-        test: &TestId,
-        seeds: Seeds,
-        jobs: usize,
-    ) -> anyhow::Result<()> {
-        let control = Run {
-            test,
-            bug: None,
-            seeds,
-            timeout: CONTROL_TIMEOUT,
-        }
-        .observe(binaries);
-        ensure!(
-            control.result == TestResult::Passed,
-            "{test} without a planted bug: {}",
-            control.result
-        );
-        let usual = control.duration / u32::try_from(control.seeds.len())?.max(1);
-        let timeout = TIMEOUT_MIN.max(TIMEOUT_FACTOR * usual);
-        parallel::for_each(jobs, &control.seeds, |seed: &String| {
-            let run = |bugs: &[&str]| {
-                let names = bugs.join(",");
-                Run {
-                    test,
-                    bug: Some(&names),
-                    seeds: Seeds::GATE,
-                    timeout,
-                }
-                .observe_only(Some(seed), binaries)
-                .result
-            };
-            let mut is_slow = None;
-            let mut record = |bug: &'a str, result: TestResult| {
-                let hangs = matches!(result, TestResult::TimedOut(_));
-                if !hangs || !*is_slow.get_or_insert_with(|| run(&[]) != TestResult::Passed) {
-                    let how = format!(
-                        "{} {} with the seed {seed}",
-                        test.test,
-                        if hangs { "hangs" } else { "fails" }
-                    );
-                    println!("{bug}: {how}");
-                    lock(&self.found).entry(bug).or_insert(how);
-                }
-            };
-            let is_open = |bug: &str| !lock(&self.found).contains_key(bug);
-            for group in self.groups(&control.reached) {
-                find_culprits(&group, &is_open, &run, &mut record);
-            }
-        });
+    /// Fails if a run has failed without a bug.
+    pub(crate) fn check_controls(&self) -> anyhow::Result<()> {
+        let failures = lock(&self.failures).join("\n");
+        ensure!(failures.is_empty(), "without a planted bug:\n{failures}");
         Ok(())
     }
 
-    /// Divides the bugs that are not found yet, so that no two in a group change the same function.
-    fn groups(&self, reached: &BTreeSet<String>) -> Vec<Vec<&'a str>> {
-        let mut groups: Vec<(Vec<&str>, BTreeSet<&str>)> = Vec::new();
-        for entry in &self.entries {
-            let name = entry.bug.name.as_str();
-            let sites: BTreeSet<_> = entry.change().into_iter().flat_map(Change::sites).collect();
-            if lock(&self.found).contains_key(name)
-                || !sites.iter().any(|site| reached.contains(*site))
-            {
+    fn is_found(&self, entry: &Entry) -> bool {
+        lock(&self.found).contains(entry.bug.name.as_str())
+    }
+
+    /// Records the bugs that one seed finds.
+    fn search(&self, binaries: &Binaries, test: &TestId, seed: &str) {
+        let run = |bugs: &[&Entry], timeout| {
+            let names: Vec<_> = bugs.iter().map(|it| it.bug.name.as_str()).collect();
+            let run = Run {
+                test,
+                bug: Some(&names.join(",")),
+                seeds: Seeds::GATE,
+                timeout,
+            };
+            run.observe_with(&[("TRANDB_SEED", seed)], binaries)
+        };
+        let control = OnceCell::<Observation>::new();
+        for mut group in self.deal(seed) {
+            let observed = run(&group, LONG_TIMEOUT);
+            group.retain(|entry| is_reached(entry, &observed.reached));
+            lock(&self.reached).extend(observed.reached);
+            if observed.result == TestResult::Passed {
                 continue;
             }
-            match groups
-                .iter_mut()
-                .find(|(_, taken)| taken.is_disjoint(&sites))
-            {
-                Some((names, taken)) => {
-                    names.push(name);
-                    taken.extend(sites);
+            let control = control.get_or_init(|| run(&[], 4 * LONG_TIMEOUT));
+            if control.result != TestResult::Passed {
+                let failure = format!("{} with the seed {seed}: {}", test.test, control.result);
+                println!("without a planted bug: {failure}");
+                return lock(&self.failures).push(failure);
+            }
+            let timeout = TIMEOUT_FACTOR * control.duration + TIMEOUT_MARGIN;
+            let fails = |bugs: &[&'a Entry]| {
+                let mut open = bugs.to_vec();
+                open.retain(|entry| !self.is_found(entry));
+                let timeout = match open.len() {
+                    0 => return false,
+                    // A slow run must not count as a hang.
+                    1 => 3 * timeout,
+                    _ => timeout,
+                };
+                let how = match run(&open, timeout).result {
+                    TestResult::Passed | TestResult::Unusable(_) => return false,
+                    TestResult::TimedOut(_) => "hangs",
+                    TestResult::Failed(_) | TestResult::Crashed(_) => "fails",
+                };
+                if let [Entry { bug, .. }] = open[..]
+                    && lock(&self.found).insert(&bug.name)
+                {
+                    println!("{}: {} {how} with the seed {seed}", bug.name, test.test);
                 }
-                None => groups.push((vec![name], sites)),
+                true
+            };
+            narrow_down(&group, &fails);
+        }
+    }
+
+    /// Deals the bugs that are not found yet, so that no two in a group change the same function. A bug that fits into
+    /// no group waits for another seed.
+    fn deal(&self, seed: &str) -> impl Iterator<Item = Vec<&'a Entry>> {
+        let mut open = self.entries.clone();
+        open.retain(|entry| !self.is_found(entry));
+        open.sort_by_cached_key(|entry| stable_hash(&(seed, &entry.bug.name)));
+        let mut groups = vec![(Vec::new(), BTreeSet::new()); GROUPS];
+        for entry in open {
+            groups.rotate_left(1);
+            let mut groups = groups.iter_mut();
+            if let Some((bugs, taken)) =
+                groups.find(|(_, taken)| sites(entry).all(|site| !taken.contains(site)))
+            {
+                bugs.push(entry);
+                taken.extend(sites(entry));
             }
         }
-        groups.into_iter().map(|(names, _)| names).collect()
+        let groups = groups.into_iter().map(|(bugs, _)| bugs);
+        groups.filter(|bugs| !bugs.is_empty())
     }
 }
 
-/// Records each of the open `bugs` that fails a run alone.
-fn find_culprits<'a>(
-    bugs: &[&'a str],
-    is_open: &impl Fn(&str) -> bool,
-    run: &impl Fn(&[&str]) -> TestResult,
-    record: &mut impl FnMut(&'a str, TestResult),
-) {
-    let open: Vec<_> = bugs.iter().copied().filter(|bug| is_open(bug)).collect();
-    if open.is_empty() {
+/// Tries ever smaller parts of `bugs`, which fail together, until each bug that fails alone has been tried alone.
+fn narrow_down<T>(bugs: &[T], fails: &impl Fn(&[T]) -> bool) {
+    if bugs.len() <= 1 {
+        fails(bugs);
         return;
     }
-    match (run(&open), &open[..]) {
-        (TestResult::Passed | TestResult::Unusable(_), _) => {}
-        (result, [bug]) => record(bug, result),
-        _ => {
-            let (first, second) = open.split_at(open.len() / 2);
-            find_culprits(first, is_open, run, record);
-            find_culprits(second, is_open, run, record);
-        }
+    let (first, second) = bugs.split_at(bugs.len() / 2);
+    let first_fails = fails(first);
+    if first_fails && first.len() > 1 {
+        narrow_down(first, fails);
+    }
+    if !first_fails || (fails(second) && second.len() > 1) {
+        narrow_down(second, fails);
     }
 }
 
 impl fmt::Display for Share<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let found = lock(&self.found);
-        let is_found = |entry: &&&Entry| found.contains_key(entry.bug.name.as_str());
-        for entry in self.entries.iter().filter(|entry| !is_found(entry)) {
-            writeln!(f, "missed: {}", entry.bug.name)?;
+        let (found, missed): (Vec<&Entry>, Vec<_>) =
+            self.entries.iter().partition(|entry| self.is_found(entry));
+        for entry in missed {
+            let is_reached = is_reached(entry, &lock(&self.reached));
+            let how = if is_reached { "missed" } else { "not reached" };
+            writeln!(f, "{how}: {}", entry.bug.name)?;
         }
         for folder in CRATES {
-            let all = || {
-                self.entries
-                    .iter()
-                    .filter(|entry| crate_of(entry) == Some(folder))
+            let count = |entries: &[&Entry]| {
+                let crates = entries.iter().filter_map(|entry| crate_of(entry));
+                crates.filter(|it| *it == folder).count()
             };
-            writeln!(
-                f,
-                "{folder}: {} of {}",
-                all().filter(is_found).count(),
-                all().count()
-            )?;
+            writeln!(f, "{folder}: {} of {}", count(&found), count(&self.entries))?;
         }
         let (found, all) = (found.len(), self.entries.len());
         let percent = (100 * found).checked_div(all).unwrap_or_default();
@@ -237,23 +247,20 @@ impl fmt::Display for Share<'_> {
 mod tests {
     use super::*;
 
+    /// Each bit of `culprits` is a bug that fails alone. Bugs 1 and 2 also fail together.
     #[test]
-    fn only_bugs_that_fail_alone_are_culprits() {
-        let run = |bugs: &[&str]| {
-            let has = |bug| bugs.contains(&bug);
-            if has("a") || has("e") || has("f") || (has("b") && has("c")) {
-                return TestResult::Failed(None);
-            }
-            TestResult::Passed
-        };
-        let mut culprits = Vec::new();
-        let mut record = |bug, _| culprits.push(bug);
-        find_culprits(
-            &["a", "b", "c", "d", "e", "f"],
-            &|bug| bug != "f",
-            &run,
-            &mut record,
-        );
-        assert_eq!(culprits, ["a", "e"]);
+    fn each_culprit_is_tried_alone() {
+        for culprits in 1..128_u8 {
+            let found = Mutex::new(0);
+            narrow_down(&[0, 1, 2, 3, 4, 5, 6], &|bugs| {
+                let on: u8 = bugs.iter().map(|bug| 1 << bug).sum();
+                let fails = on & culprits != 0 || on & 0b110 == 0b110;
+                if fails && bugs.len() == 1 {
+                    *lock(&found) += on;
+                }
+                fails
+            });
+            assert_eq!(*lock(&found), culprits);
+        }
     }
 }

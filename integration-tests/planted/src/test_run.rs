@@ -50,6 +50,19 @@ impl Seeds {
         count: None,
     };
 
+    /// Asks a test of scenarios for these seeds, each in the form of `TRANDB_SEED`.
+    pub(crate) fn list(self, test: &TestId, binaries: &Binaries) -> anyhow::Result<Vec<String>> {
+        let run = Run {
+            test,
+            bug: None,
+            seeds: self,
+            timeout: TEST_TIMEOUT,
+        };
+        let listed = run.observe_with(&[("TRANDB_LIST_SEEDS", "1")], binaries);
+        ensure!(!listed.seeds.is_empty(), "{test} lists no seeds");
+        Ok(listed.seeds)
+    }
+
     /// The time after which a test with these seeds hangs.
     pub(crate) fn timeout(self, test: &TestId) -> Duration {
         if test.uses_simulated_network() {
@@ -110,11 +123,15 @@ pub(crate) struct Observation {
 
 impl Run<'_> {
     pub(crate) fn observe(self, binaries: &Binaries) -> Observation {
-        self.observe_only(None, binaries)
+        self.observe_with(&[], binaries)
     }
 
-    /// Runs only `seed`, if there is one. It has the form in which the test has announced it.
-    pub(crate) fn observe_only(self, seed: Option<&str>, binaries: &Binaries) -> Observation {
+    /// Runs the test with further variables in its environment.
+    pub(crate) fn observe_with(
+        self,
+        variables: &[(&str, &str)],
+        binaries: &Binaries,
+    ) -> Observation {
         let began = Instant::now();
         let unusable = |error: anyhow::Error| {
             (
@@ -123,7 +140,7 @@ impl Run<'_> {
                 Vec::new(),
             )
         };
-        let (result, reached, seeds) = self.execute(seed, binaries).unwrap_or_else(unusable);
+        let (result, reached, seeds) = self.execute(variables, binaries).unwrap_or_else(unusable);
         Observation {
             result,
             duration: began.elapsed(),
@@ -134,7 +151,7 @@ impl Run<'_> {
 
     fn execute(
         self,
-        seed: Option<&str>,
+        variables: &[(&str, &str)],
         binaries: &Binaries,
     ) -> anyhow::Result<(TestResult, BTreeSet<String>, Vec<String>)> {
         let binary = binaries.of(self.test).context("has no test binary")?;
@@ -144,7 +161,7 @@ impl Run<'_> {
         File::create(&reached)?;
         let mut command = self.command(binary);
         command
-            .envs(seed.map(|seed| ("TRANDB_SEED", seed)))
+            .envs(variables.iter().copied())
             .env("PLANTED_REACHED", &reached)
             .env("TMPDIR", folder.path());
         redirect_output(&mut command, &log)?;
