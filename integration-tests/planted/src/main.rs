@@ -98,6 +98,9 @@ struct Arguments {
     /// Let each test of programs run this many further seeds
     #[arg(long, requires = "programs", value_name = "COUNT")]
     more_seeds: Option<u32>,
+    /// Run only the tests of programs whose names contain this text
+    #[arg(long, requires = "programs", default_value = "", value_name = "TEXT")]
+    tests: String,
     /// List the bugs without planting them
     #[arg(long)]
     list: bool,
@@ -146,7 +149,13 @@ fn run(arguments: &Arguments) -> anyhow::Result<()> {
         return check::run(&mut builder, &entries);
     }
     if arguments.programs {
-        let share = share::measure(&mut builder, &entries, arguments.more_seeds, arguments.jobs)?;
+        let share = share::measure(
+            &mut builder,
+            &entries,
+            &arguments.tests,
+            arguments.more_seeds,
+            arguments.jobs,
+        )?;
         println!("\n{share}\n\ntotal: {} s", began.elapsed().as_secs());
         return share.check_controls();
     }

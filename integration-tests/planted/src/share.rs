@@ -28,13 +28,15 @@ const CRATES: [&str; 4] = [
 ];
 
 /// The tests that run random programs, the cheapest first.
-const PROGRAMS: [(&str, &str); 11] = [
+const PROGRAMS: [(&str, &str); 13] = [
+    ("integration", "simulation::programs::races"),
     ("integration", "simulation::programs::random_programs"),
     ("integration", "simulation::programs::snapshots"),
     ("integration", "simulation::programs::sessions"),
     ("integration", "simulation::programs::claims"),
     ("integration", "simulation::programs::partitions"),
     ("integration", "simulation::programs::a_shard_stays_down"),
+    ("cluster_simulation", "seeds::races"),
     ("cluster_simulation", "seeds::programs"),
     ("cluster_simulation", "seeds::ranges"),
     ("cluster_simulation", "seeds::snapshots"),
@@ -63,10 +65,12 @@ pub(crate) struct Share<'a> {
     failures: Mutex<Vec<String>>,
 }
 
-/// Runs the programs with the gate's seeds, and then with `more_seeds` others of each test.
+/// Runs the tests of programs whose names contain `filter`:
+/// with the gate's seeds, and then with `more_seeds` others of each test.
 pub(crate) fn measure<'a>(
     builder: &mut Builder<'_>,
     entries: &[&'a Entry],
+    filter: &str,
     more_seeds: Option<u32>,
     jobs: usize,
 ) -> anyhow::Result<Share<'a>> {
@@ -89,7 +93,7 @@ pub(crate) fn measure<'a>(
         count: Some(count),
     });
     for seeds in [Seeds::GATE].into_iter().chain(more) {
-        for test in &tests {
+        for test in tests.iter().filter(|it| it.test.contains(filter)) {
             let seeds = seeds.list(test, &binaries)?;
             parallel::for_each(jobs, &seeds, |seed| share.search(&binaries, test, seed));
             eprintln!(

@@ -34,6 +34,9 @@ pub struct Restart {
     pub delay_ms: u64,
     /// The time until the next process starts, in milliseconds.
     pub down_ms: u64,
+    /// The time for which the disk is full before a crash, in milliseconds.
+    #[serde(default)]
+    pub full_ms: u64,
 }
 
 impl Stop {
@@ -47,12 +50,38 @@ impl Stop {
 }
 
 impl Restarts {
+    /// Draws a crash every few dozen requests. In one run of three, some crashes follow a full disk.
+    pub fn draw_many(rng: &mut Rng) -> Self {
+        let fills = rng.u8(..3) == 0;
+        let crash = |_| Restart {
+            requests: rng.u64(10..60),
+            delay_ms: rng.u64(..15),
+            down_ms: 0,
+            full_ms: if fills && rng.u8(..3) == 0 {
+                rng.u64(..2_000)
+            } else {
+                0
+            },
+        };
+        Self {
+            times: (0..12).map(crash).collect(),
+            stop: Stop::Crash,
+            ..Self::draw(rng)
+        }
+    }
+
+    /// Whether the disk is ever full.
+    pub fn fill_the_disk(&self) -> bool {
+        self.times.iter().any(|restart| restart.full_ms > 0)
+    }
+
     /// Draws the restarts of one run.
     pub fn draw(rng: &mut Rng) -> Self {
         let restart = |_| Restart {
             requests: rng.u64(1..150),
             delay_ms: rng.u64(..40),
             down_ms: *rng.choice(&[0, 20, 300, 1_500]).unwrap_or(&0),
+            full_ms: 0,
         };
         Self {
             times: (0..4).map(restart).collect(),

@@ -45,6 +45,9 @@ pub struct ShardFaults {
     pub pause_percent: u8,
     /// Longest delay in milliseconds. With 0 the task only yields.
     pub pause_ms_max: u32,
+    /// Longest stall in milliseconds. One delay in ten is a stall, during which whole transactions pass.
+    #[serde(default)]
+    pub stall_ms_max: u32,
     /// Probability that a coordinator crashes before or after a command, in percent.
     #[serde(default)]
     pub coordinator_crash_percent: u8,
@@ -83,6 +86,18 @@ impl ShardFaults {
         faults
     }
 
+    /// Whether no request has a reason to fail.
+    pub fn are_only_short_delays(&self) -> bool {
+        let delays = Self {
+            decline_percent: self.decline_percent,
+            pause_percent: self.pause_percent,
+            pause_ms_max: self.pause_ms_max.min(5),
+            stall_ms_max: self.stall_ms_max.min(30),
+            ..Self::default()
+        };
+        *self == delays
+    }
+
     /// Whether there are no faults.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -95,6 +110,7 @@ impl fmt::Display for ShardFaults {
             decline_percent,
             pause_percent,
             pause_ms_max,
+            stall_ms_max,
             coordinator_crash_percent,
             unavailable_percent,
             lost_percent,
@@ -105,6 +121,9 @@ impl fmt::Display for ShardFaults {
             "{decline_percent} % not at once, {pause_percent} % with a pause of up to \
              {pause_ms_max} ms"
         )?;
+        if *stall_ms_max > 0 {
+            write!(f, " or a stall of up to {stall_ms_max} ms")?;
+        }
         for (percent, what) in [
             (coordinator_crash_percent, "coordinator crashes"),
             (unavailable_percent, "unavailable shards"),
@@ -197,7 +216,11 @@ impl FaultInjector {
             return;
         }
         self.tally.count("shard delayed");
-        let pause_ms = self.rng().u32(0..=self.faults.pause_ms_max);
+        let ms_max = match self.faults.stall_ms_max {
+            stall_ms_max @ 1.. if self.occurs(10) => stall_ms_max,
+            _ => self.faults.pause_ms_max,
+        };
+        let pause_ms = self.rng().u32(0..=ms_max);
         if pause_ms == 0 {
             yield_now().await;
         } else {
@@ -405,7 +428,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         if query.is_hint()
             || matches!(
                 query,
-                Query::Unresolved { .. } | Query::TransactionStatus(_) | Query::BackupPage { .. }
+                Query::Unresolved { .. } | Query::TransactionStatus(_)
             )
         {
             return inner.query(shard, query, deadline).await;

@@ -24,7 +24,7 @@ use trandb_model::{
         Transaction, WatchRequest, WatchStart, Write,
     },
     generator::{Choices, Feature, Generator, Move, Program},
-    judge::{Copied, Environment, Event, FORGOTTEN_WITHIN, History, Record},
+    judge::{Copied, Environment, Event, FORGOTTEN_WITHIN, History, Record, judge_without_events},
     spec::{ADMIN, CLAIMED},
 };
 
@@ -138,7 +138,8 @@ impl<'a, D: Backend> Driver<'a, D> {
         self.delete_all_keys().await;
     }
 
-    /// Runs the program, and removes its keys. Returns `None` if the history lacks events for a good reason.
+    /// Runs the program, and removes its keys. Returns `None` if the history lacks events for a good reason. Its
+    /// replies are then judged by themselves.
     pub(super) async fn run(self) -> Result<Option<History>, String> {
         let all = WatchRequest {
             keys: Range::prefix(PREFIX),
@@ -176,6 +177,11 @@ impl<'a, D: Backend> Driver<'a, D> {
         self.delete_all_keys().await;
         let copies = called?;
         let Some((first, arrivals)) = self.unless_lost(first)? else {
+            judge_without_events(&History {
+                environment: self.environment,
+                records,
+                ..History::default()
+            })?;
             return Ok(None);
         };
         let events = arrivals
@@ -243,7 +249,9 @@ impl<'a, D: Backend> Driver<'a, D> {
                         drop(begun.send(watcher));
                     }
                 }
-                Move::Send(_) | Move::Pause(_) => unreachable!("the client waits for it"),
+                Move::Send(_) | Move::Pause(_) | Move::AwaitRound => {
+                    unreachable!("the client waits for it")
+                }
             }
             Ok(())
         });
@@ -261,6 +269,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             match next {
                 None => return,
                 Some(Move::Pause(time)) => sleep(time).await,
+                Some(Move::AwaitRound) => self.timeline.await_whole_second().await,
                 Some(Move::Send(request)) => self.send_until_decided(&request).await,
                 Some(other) => drop(detach.send(other)),
             }

@@ -11,7 +11,10 @@ use trandb_model::{
 };
 
 use super::Clock;
-use crate::scenario::{ClusterPlan, Operation, Scenario, Setup};
+use crate::{
+    faults::restarts::Restarts,
+    scenario::{ClusterPlan, Operation, Scenario, Setup},
+};
 
 /// The manual allows about a second for a leader without a majority. Slow links add to that.
 const AGE_ERROR: Duration = Duration::from_millis(2_500);
@@ -37,6 +40,12 @@ pub(super) fn of(
         is_cluster,
         has_partitions: !program.partitions.is_empty(),
         has_faults: !is_calm,
+        is_only_slow: clock == Clock::Simulated
+            && !is_cluster
+            && scenario.shard_faults.are_only_short_delays()
+            && scenario.lock_contention.is_empty()
+            && scenario.restarts.is_none()
+            && !has_small_budgets,
         has_restarts: scenario.restarts.is_some() || is_cluster,
         has_short_pages: limits
             .get(Limit::PageBytes)
@@ -52,7 +61,11 @@ pub(super) fn of(
             && plan.is_some_and(|plan| plan.held_protocol.is_some_and(|held| held < CLAIMS)),
         has_large_results,
         retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
-        has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..))),
+        has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..)))
+            || scenario
+                .restarts
+                .as_ref()
+                .is_some_and(Restarts::fill_the_disk),
         // The cluster time may jump when a dead node returns, or a server is converted.
         may_drop_changes: has_small_budgets
             || has_large_results

@@ -12,6 +12,7 @@ mod copies;
 mod driver;
 mod environment;
 mod ledger;
+mod races;
 mod target;
 mod timeline;
 mod transport;
@@ -36,6 +37,7 @@ use self::driver::Driver;
 pub(crate) use self::ledger::Ledger;
 pub use self::{
     copies::{PROMOTED, RESTORED},
+    races::{race_on_cluster, race_on_single_server},
     target::{FOREIGN_WRITE_REFUSED, TARGET_RESTARTED},
 };
 use crate::{

@@ -331,7 +331,7 @@ pub(super) async fn audit<D: Backend>(
     let mut state = FinalState::default();
     // Locks of crashed coordinators are released after some seconds.
     let deadline = Instant::now() + TEST_TIMEOUT;
-    loop {
+    while !scenario.schedule.clients.is_empty() {
         match read_all_keys(&mut auditor, scenario).await {
             Completion::Values(_) => break,
             other if Instant::now() > deadline => {

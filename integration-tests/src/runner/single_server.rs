@@ -182,6 +182,13 @@ impl<'a> SingleServer<'a> {
             due += restart.requests;
             drop(requests.wait_for(|requests| *requests >= due).await);
             sleep(Duration::from_millis(restart.delay_ms)).await;
+            if restart.full_ms > 0 {
+                tally.count("disk filled");
+                trace.log("fault", format_args!("disk filled"));
+                self.machine.disk.set_free_bytes(0);
+                sleep(Duration::from_millis(restart.full_ms)).await;
+                self.machine.disk.set_free_bytes(1 << 30);
+            }
             tally.count(stop.name());
             trace.log("fault", format_args!("{}", stop.name()));
             self.stop(*stop).await;

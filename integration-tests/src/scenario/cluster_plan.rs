@@ -126,6 +126,41 @@ impl ClusterPlan {
         plan
     }
 
+    /// Draws the cluster of a race. Its shards split, or its leaders fail, or both.
+    pub fn of_race(seed: Seed) -> Self {
+        let rng = &mut seed.rng("faults of a race");
+        let mut plan = Self {
+            replicas: *rng.choice(&[3, 5]).unwrap_or(&3),
+            log_compact_at_bytes: *rng.choice(&[5_000, 10_000_000]).unwrap_or(&5_000),
+            faults_end_ms: 5_000,
+            ..Self::fault_free(*rng.choice(&[3, 3, 5]).unwrap_or(&3))
+        };
+        let (splits, fails) = [(true, false), (false, true), (true, true)][rng.usize(..3)];
+        if splits {
+            let (host, doublings) = (1, rng.usize(1..=2));
+            plan.faults
+                .push((rng.u64(..1_000), Fault::Reshard { host, doublings }));
+        }
+        // Each fault hits a round of calls.
+        for round_ms in [1_000, 3_000].into_iter().filter(|_| fails) {
+            let at = round_ms + rng.u64(..300);
+            let faults = draw_leader_faults(rng, plan.hosts);
+            plan.faults
+                .extend(faults.into_iter().map(|fault| (at, fault)));
+            plan.faults.push((at + rng.u64(500..1_700), Fault::Heal));
+            plan.failpoints
+                .extend(rng.bool().then(|| draw_failpoint(rng, at)));
+        }
+        plan
+    }
+
+    /// Whether a fault doubles the shards.
+    pub fn has_resharding(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|(_, fault)| matches!(fault, Fault::Reshard { .. }))
+    }
+
     /// Draws a cluster with a [`Deployment`]. Half of the plans also have faults of links and processes.
     pub fn of_deployment(seed: Seed) -> Self {
         let mut rng = seed.rng("deployment");
@@ -220,6 +255,24 @@ fn holds_messages(fault: Fault) -> bool {
         fault,
         Fault::HoldMessages { .. } | Fault::HoldHostMessages { .. } | Fault::HoldLeaderMessages
     )
+}
+
+/// Draws faults of one moment, after which most leaders still run and do not know of their successors.
+fn draw_leader_faults(rng: &mut fastrand::Rng, hosts: usize) -> Vec<Fault> {
+    let mut faults = Vec::from_iter(rng.bool().then_some(Fault::ResetLeaderConnections));
+    match rng.u8(..6) {
+        0 => faults.push(Fault::IsolateLeader),
+        1 => faults.push(Fault::DeafenLeader),
+        2 => faults.push(Fault::CrashLeader { back_ms: 300 }),
+        3 => faults.push(Fault::HoldLeaderMessages),
+        // The leader keeps a minority.
+        _ => {
+            let lost = hosts / 2 - 1..hosts - 1;
+            faults.extend(lost.map(|nth| Fault::PartitionFollower { nth }));
+        }
+    }
+    faults.extend(rng.bool().then_some(Fault::TransferLeader));
+    faults
 }
 
 fn draw_failpoint(rng: &mut fastrand::Rng, before_ms: u64) -> Failpoint {

@@ -19,6 +19,9 @@ const SEEDS: u64 = 2;
 /// Default number of deployments.
 const DEPLOYMENT_SEEDS: u64 = 30;
 
+/// Default number of races.
+const RACE_SEEDS: u64 = 40;
+
 /// Time limit for shrinking a failing run.
 pub(crate) const SHRINK_TIME: Duration = Duration::from_mins(2);
 
@@ -48,6 +51,14 @@ fn blind_writes() {
 #[test]
 fn programs() {
     run_programs("seeds::programs", programs::scenario, None, &[]);
+}
+
+#[test]
+fn races() {
+    let seeds = Seeds::from_env(RACE_SEEDS);
+    let (test, draw) = ("seeds::races", programs::race_on_cluster);
+    let counts = search_with_shrink_time(SHRINK_TIME, test, &seeds, draw, run_on_simulated_cluster);
+    counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
 /// Programs on disks, beside an operator.

@@ -18,7 +18,8 @@ use trandb_integration_tests::{
     in_process::InProcessServer,
     programs::{
         FOREIGN_WRITE_REFUSED, Feature, PROMOTED, RESTORED, TARGET_RESTARTED, UNJUDGED,
-        on_single_server, scenario, scenario_with, with_outage, with_partitions,
+        on_single_server, race_on_single_server, scenario, scenario_with, with_outage,
+        with_partitions,
     },
     raw_http::Request,
     runner::{RunEnd, budgets::OUTCOMES_FULL, run_simulated, run_simulated_on},
@@ -77,6 +78,13 @@ fn random_programs() {
     if seeds.is_default() && !is_single_run(&seeds) {
         assert_covers_everything(&counts);
     }
+}
+
+#[test]
+fn races() {
+    let (seeds, draw) = (Seeds::from_env(SEEDS), race_on_single_server);
+    let counts = search("programs::races", &seeds, draw, run_simulated);
+    counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
 /// Snapshots under contention.

@@ -205,6 +205,17 @@ fn encode_write(transaction: &Transaction) -> Message {
     };
     let message = match transaction.checks.first() {
         None => message,
+        // No key ever has the first version of this list.
+        Some(Check::Version(_, Some(version)))
+            if transaction.id.is_none()
+                && write.session().is_none()
+                && version.ends_with(['2', '7']) =>
+        {
+            message.header(
+                "if-match",
+                Some(format!("\"{version}000000\", {}", quoted(version))),
+            )
+        }
         Some(Check::Version(_, Some(version))) => message.header("if-match", Some(quoted(version))),
         Some(Check::Version(_, None)) => message.header("if-none-match", Some("*")),
         Some(Check::Exists(_, true)) => message.header("if-match", Some("*")),

@@ -1,7 +1,7 @@
 //! Draws calls and watches.
 
 use super::{
-    Feature, Generator,
+    Feature, Generator, Habit,
     probes::{MISTAKES, OPERATOR_REQUESTS},
 };
 use crate::api::{
@@ -109,12 +109,13 @@ fn whole(prefix: &str) -> Page {
 
 impl Generator {
     pub(super) fn call(&mut self) -> Call {
-        let enabled = KINDS
-            .iter()
-            .filter(|(_, feature, _)| feature.is_none_or(|feature| self.has(feature)));
-        let lots: Vec<Draw> = enabled
-            .flat_map(|(weight, _, draw)| std::iter::repeat_n(*draw, *weight))
-            .collect();
+        let mut lots: Vec<Draw> = Vec::new();
+        for (kind, (weight, feature, draw)) in KINDS.into_iter().enumerate() {
+            if feature.is_none_or(|feature| self.has(feature)) {
+                let factor = self.program.style.as_ref().map_or(1, |it| it.factor(kind));
+                lots.extend(std::iter::repeat_n(draw, weight * factor));
+            }
+        }
         let draw = *self.choices.pick(&lots);
         let mut call = draw(self).unwrap_or_else(|| Call::Write(self.single_write()));
         if let Call::Write(transaction) | Call::Commit(transaction) = &mut call
@@ -209,6 +210,9 @@ impl Generator {
     }
 
     fn read_of_keys(&mut self) -> Query {
+        if self.follows(Habit::WideReads, 1) {
+            return Query::Values(self.distinct_keys(8));
+        }
         let key = self.key();
         let version = self.known.versions.get(&key).cloned();
         let condition = match self.choices.below(6) {

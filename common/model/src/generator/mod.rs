@@ -10,6 +10,7 @@ mod claims;
 mod knowledge;
 mod probes;
 mod program;
+mod style;
 mod transactions;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use self::knowledge::Knowledge;
 pub use self::{
     choices::Choices,
     program::{Feature, Program},
+    style::{Habit, Style},
 };
 use crate::{
     api::{Call, Id, Key, PREFIX, Range, Reply, Request, Snapshot, Token, WatchRequest},
@@ -57,6 +59,9 @@ pub enum Move {
     Watch(WatchRequest),
     /// It waits.
     Pause(Duration),
+    /// It waits for the next whole second of the run. All waiting clients then call at once, while the times to live
+    /// from earlier rounds end.
+    AwaitRound,
 }
 
 /// Draws the moves of all clients of a run.
@@ -94,11 +99,14 @@ impl Generator {
         }
         // Bursts make calls overlap, and pauses let keys expire.
         match self.choices.below(12) {
+            0 if self.program.style.is_some() => return Some(Move::AwaitRound),
             0 => return Some(Move::Pause(self.duration(self.program.pause_ms_max))),
             1..=3 => return Some(Move::Pause(self.duration(4))),
             _ => self.calls += 1,
         }
-        if self.has(Feature::Watches) && self.choices.one_in(20) {
+        if self.has(Feature::Watches)
+            && (self.choices.one_in(20) || self.follows(Habit::NewWatches, 12))
+        {
             return Some(Move::Watch(self.watch()));
         }
         let request = self.repeat().unwrap_or_else(|| {
@@ -106,11 +114,14 @@ impl Generator {
             self.authorize(call)
         });
         self.known.note_request(&request);
-        Some(if self.choices.one_in(15) {
-            Move::SendLate(request, self.duration(self.program.pause_ms_max))
-        } else {
-            Move::Send(request)
-        })
+        let is_read = matches!(request.call, Call::Read(..) | Call::StaleRead(..));
+        Some(
+            if self.choices.one_in(15) || (is_read && self.follows(Habit::DetachedReads, 2)) {
+                Move::SendLate(request, self.duration(self.program.pause_ms_max))
+            } else {
+                Move::Send(request)
+            },
+        )
     }
 
     /// Learns from a reply.
@@ -155,6 +166,12 @@ impl Generator {
         self.has(feature) && self.choices.one_in(one_in)
     }
 
+    /// Whether the program has a habit, and follows it this time.
+    fn follows(&mut self, habit: Habit, one_in: usize) -> bool {
+        let style = self.program.style.as_ref();
+        style.is_some_and(|style| style.habits.contains(&habit)) && self.choices.one_in(one_in)
+    }
+
     fn duration(&mut self, ms_max: usize) -> Duration {
         Duration::from_millis(self.choices.below(ms_max + 1) as u64)
     }
@@ -180,7 +197,7 @@ impl Generator {
 
     /// An earlier request with an id.
     fn repeat(&mut self) -> Option<Request> {
-        self.uses(Feature::Ids, 10).then_some(())?;
+        (self.uses(Feature::Ids, 10) || self.follows(Habit::Repeats, 5)).then_some(())?;
         Some(self.choices.pick_recent(&self.known.sent)?.request.clone())
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Choices, KEYS};
+use super::{Choices, KEYS, Style};
 
 /// The patterns of partitions. They overlap, and a prefix of a run may span their partitions, equal one, or lie in one.
 const PATTERNS: [&str; 8] = [
@@ -94,6 +94,9 @@ pub struct Program {
     /// The patterns of the database's partitions. They must change no reply.
     #[serde(default)]
     pub partitions: Vec<String>,
+    /// The calls that it prefers. The clients of a program with a style call in [rounds](super::Move::AwaitRound).
+    #[serde(default)]
+    pub style: Option<Style>,
 }
 
 impl Program {
@@ -112,6 +115,7 @@ impl Program {
             keys: *choices.pick(&[3, 5, 8, KEYS.len()]),
             pause_ms_max: 3_000,
             decisions: None,
+            style: None,
             partitions: if choices.one_in(3) {
                 Self::draw_partitions(choices)
             } else {
@@ -146,6 +150,7 @@ impl fmt::Display for Program {
         write!(
             f,
             "{calls} calls of {clients} client(s) on {keys} keys, with {features:?} and the partitions {partitions:?}"
-        )
+        )?;
+        self.style.iter().try_for_each(|it| write!(f, ", {it:?}"))
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Feature, Generator, knowledge::Sent};
+use super::{Feature, Generator, Habit, knowledge::Sent};
 use crate::api::{Check, Id, Key, Range, Read, Session, Transaction, Ttl, Update, Write};
 
 /// Just above the size that a watch delivers, and that a shard retains as a result.
@@ -209,11 +209,16 @@ impl Generator {
     }
 
     fn write(&mut self, key: Key) -> Write {
+        if self.follows(Habit::Deletes, 3) {
+            return Write::Delete(key);
+        }
         if self.uses(Feature::Updates, 3) {
             let update = self.update(&key);
             return Write::Update(key, update, self.ttl(false), self.session_of_write());
         }
-        if self.uses(Feature::Expiry, 7) {
+        if self.uses(Feature::Expiry, 7)
+            || (self.has(Feature::Expiry) && self.follows(Habit::Retimes, 2))
+        {
             let ttl = self.ttl(true).or_else(|| self.ttl(true));
             return Write::SetTtl(key, ttl);
         }
@@ -246,6 +251,11 @@ impl Generator {
                 .concat()
                 .into();
         }
+        if self.has(Feature::LargeValues) && self.follows(Habit::MediumValues, 1) {
+            let bytes_max = LARGE_VALUE_BYTES >> self.choices.below(8);
+            let filling = vec![b'x'; self.choices.below(bytes_max)];
+            return [self.unique_value(), filling.into()].concat().into();
+        }
         if self.choices.one_in(12) {
             Bytes::new()
         } else {
@@ -263,6 +273,12 @@ impl Generator {
     }
 
     fn ttl(&mut self, may_be_held: bool) -> Option<Ttl> {
+        if self.has(Feature::Expiry) && self.follows(Habit::ShortLives, 2) {
+            return Some(Ttl {
+                seconds: 1,
+                is_held: false,
+            });
+        }
         self.uses(Feature::Expiry, 3).then(|| Ttl {
             seconds: *self.choices.pick(&[1, 1, 2, 3, 900]),
             is_held: may_be_held && self.uses(Feature::Holds, 3),

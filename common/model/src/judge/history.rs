@@ -28,6 +28,8 @@ pub struct Environment {
     pub has_partitions: bool,
     /// Whether nodes or shards may fail or be slow.
     pub has_faults: bool,
+    /// Whether those faults are only short delays, which let no request fail.
+    pub is_only_slow: bool,
     /// Whether a process may restart, and so lose what it has in memory only.
     pub has_restarts: bool,
     /// Whether a page with values may end before its limit.

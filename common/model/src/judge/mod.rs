@@ -31,6 +31,7 @@ pub use self::{
     acknowledgements::FORGOTTEN_WITHIN,
     history::{Copied, Environment, Event, History, Moment, Record, Watch},
 };
+use crate::api::Call;
 
 /// Judges a history.
 ///
@@ -41,11 +42,29 @@ pub fn judge(history: &History) -> Result<(), String> {
     let mut history = stale_reads::check_and_remove(history)?;
     acknowledgements::check_and_remove(&mut history)?;
     let history = &history;
+    check_replies(history)?;
+    watches::check_order(history)?;
+    search::find_order(&steps::of(history)?, history)?;
+    copies::check(history)
+}
+
+/// Judges a history whose events are lost, by the rules that need no events.
+///
+/// # Errors
+///
+/// The first anomaly.
+pub fn judge_without_events(history: &History) -> Result<(), String> {
+    let mut history = history.clone();
+    let is_stale = |record: &Record| matches!(record.request.call, Call::StaleRead(..));
+    history.records.retain(|record| !is_stale(record));
+    acknowledgements::check_and_remove(&mut history)?;
+    check_replies(&history)?;
+    outcomes::attempts(&history).map(drop)
+}
+
+fn check_replies(history: &History) -> Result<(), String> {
     for record in &history.records {
         responses::check(record, history).map_err(|anomaly| format!("{anomaly}: {record}"))?;
     }
-    watches::check_order(history)?;
-    snapshots::check_lifetimes(history)?;
-    search::find_order(&steps::of(history)?, history)?;
-    copies::check(history)
+    snapshots::check_lifetimes(history)
 }

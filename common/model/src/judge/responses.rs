@@ -110,7 +110,7 @@ fn check_transient(
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
         _ => ensure(
-            environment.has_faults,
+            environment.has_faults && !environment.is_only_slow,
             "a request has failed without a fault",
         ),
     }

@@ -23,6 +23,7 @@ mod operator;
 mod operator_state;
 mod process;
 mod recovery;
+mod round_trips;
 mod simulation;
 mod single_server;
 mod state;

@@ -25,6 +25,7 @@ use super::{
     failpoints::reach_split_stages,
     operator_state::Operator,
     process::{self, ProcessBackend, RunContext, endpoint},
+    round_trips,
     state::{PausedCoordinator, Resume, SharedCluster},
 };
 use crate::{
@@ -52,6 +53,9 @@ const SHARD_FAULTS_OVERTIME_MAX: Duration = Duration::from_mins(2);
 
 /// Ticks between two checks for convergence, which take longer than a tick.
 const POLL_TICKS: usize = 10;
+
+/// The time between two ticks whose changed replicas are copied through a snapshot.
+const ROUND_TRIP_INTERVAL_MS: u128 = 64;
 
 /// Phases that the clients wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -243,6 +247,9 @@ impl Simulation<'_> {
             |run| run.clients.lock().final_state.is_none().then(String::new),
         )?;
         self.wait_for_convergence("the nodes diverged after the faults had ended")?;
+        self.newest_map()
+            .iter()
+            .try_for_each(round_trips::check_map)?;
         Ok(self.clients.lock().final_state.take().unwrap_or_default())
     }
 
@@ -347,8 +354,15 @@ impl Simulation<'_> {
             let processes = cluster.processes.iter();
             let nodes =
                 processes.filter_map(|(host, it)| Some((*host, it.incarnation, it.node.as_ref()?)));
+            let is_due = now.as_millis().is_multiple_of(ROUND_TRIP_INTERVAL_MS);
             self.invariants
-                .check_tick(nodes, &cluster.admin, |_, _| Ok(()))?
+                .check_tick(nodes, &cluster.admin, |_, shard| {
+                    if is_due {
+                        round_trips::check_shard(shard)
+                    } else {
+                        Ok(())
+                    }
+                })?
         };
         let tally = &self.context.instrumentation.tally;
         for member in &report.new_members {
