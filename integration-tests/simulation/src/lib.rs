@@ -3,7 +3,7 @@
 //! `Hosts` starts and crashes processes in a network in which everything follows from a seed. A node
 //! joins it through `SimulatedNetwork`. `Fault` disturbs links, clocks and processes, and
 //! `AdminQueues` carries an operator's requests. A test is the `Driver`: `Invariants` checks all
-//! nodes after every tick, and `for_each_seed` runs many seeds.
+//! nodes after every tick, the [`ledger`] judges the replies to clients, and `for_each_seed` runs many seeds.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -21,6 +21,7 @@ mod driver;
 mod fault;
 mod hosts;
 mod invariants;
+pub mod ledger;
 mod seeds;
 mod shared_state;
 
@@ -32,9 +33,9 @@ pub use driver::Driver;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use hosts::Hosts;
 pub use invariants::{
-    AtomicCommitment, ElectionSafety, Invariants, KnownVoters, LogMatching, PersistentState,
-    RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds, find_divergence,
-    find_membership_divergence, find_orphaned_locks, replica_hosts,
+    AtomicCommitment, ElectionSafety, HonestStatus, Invariants, KnownVoters, LogMatching,
+    PersistentState, RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds,
+    find_divergence, find_membership_divergence, find_orphaned_locks, replica_hosts,
 };
 pub use seeds::{env_number, for_each_seed};
 pub use shared_state::SharedState;
@@ -51,6 +52,11 @@ const LATENCY_MIN: Duration = Duration::from_millis(1);
 
 /// The longest latency of a message without faults.
 pub const LATENCY_MAX: Duration = Duration::from_millis(10);
+
+/// The simulator's time since the start of the run. The caller must be a simulated process.
+pub fn now() -> Duration {
+    turmoil::sim_elapsed().unwrap_or_default()
+}
 
 /// The name of a host in the simulated network. Hosts count from 1.
 pub fn host_name(host: usize) -> String {

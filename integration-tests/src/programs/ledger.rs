@@ -1,24 +1,27 @@
-//! The invariant of durability: counters that are raised throughout a deployment, also during its recoveries.
-//!
-//! Each response must lie above the counter's last acknowledged value, and must not exceed the number of requests that
-//! may have been carried out. Only [`Ledger::forgive`] lowers a counter.
+//! The clients of a deployment's [ledger](trandb_simulation::ledger). They send its calls in HTTP.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use fastrand::Rng;
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
-use trandb_model::api::{Call, Reply, Request, Transaction, Update, Write};
-use trandb_simulation::SharedState;
+use trandb_model::api::{
+    self, Check, Page, Query, Range, Request, Transaction, Ttl, Update, Write,
+};
+use trandb_simulation::{
+    HonestStatus,
+    ledger::{Action, Call, Ledger, Reply, parse_counter},
+    now,
+};
 
 use super::Stage;
 use crate::faults::network::{Backend, Upload};
 
 /// Enough counters for some in each shard.
-const COUNTERS: usize = 12;
+pub(crate) const COUNTERS: usize = 12;
 
 /// The longest pause between two writes of one counter, in milliseconds.
 const PAUSE_MS_MAX: u64 = 1_500;
@@ -26,99 +29,138 @@ const PAUSE_MS_MAX: u64 = 1_500;
 /// The time after which a response counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The counters of a run.
-#[derive(Clone, Default)]
-pub(crate) struct Ledger(SharedState<[Counter; COUNTERS]>);
+/// A write that takes longer may have waited for a new leader.
+const SLOW_WRITE: Duration = Duration::from_millis(200);
 
-#[derive(Debug, Clone, Copy, Default)]
-struct Counter {
-    least: u64,
-    most: u64,
+/// One client for each counter, and one for the locks and outcomes.
+pub(crate) struct LedgerClients<'a, D> {
+    pub(crate) ledger: Ledger,
+    pub(crate) backend: &'a D,
+    /// The endpoints, from that of host 1 on.
+    pub(crate) endpoints: &'a [String],
+    pub(crate) stage: &'a watch::Receiver<Stage>,
+    /// Whether a host runs a node that calls itself well.
+    pub(crate) is_well: &'a (dyn Fn(usize) -> bool + Sync),
 }
 
-fn key(number: usize) -> String {
-    format!("ledger-{number}")
-}
-
-impl Ledger {
-    /// The last acknowledged value of each key.
-    pub(crate) fn acknowledged(&self) -> BTreeMap<String, u64> {
-        let values = self.0.lock().map(|counter| counter.least);
-        (0..).map(key).zip(values).collect()
+impl<D: Backend> LedgerClients<'_, D> {
+    /// Runs until each counter has been raised after the last operation.
+    pub(crate) async fn run(&self, mut rng: Rng) -> Result<(), String> {
+        let timed = self.send_timed_calls(rng.fork());
+        let counters = (0..COUNTERS).map(|counter| self.raise_and_read(counter, rng.fork()));
+        try_join(timed, try_join_all(counters)).await.map(drop)
     }
 
-    /// Accepts a loss. `kept` returns the value of a key that must survive it.
-    pub(crate) fn forgive(&self, kept: impl Fn(&str) -> u64) {
-        for (number, counter) in self.0.lock().iter_mut().enumerate() {
-            counter.least = counter.least.min(kept(&key(number)));
+    async fn send_timed_calls(&self, mut rng: Rng) -> Result<(), String> {
+        while *self.stage.borrow() != Stage::Finished {
+            let call = self.ledger.draw_timed_call(&mut rng, now());
+            self.send(self.draw_host(&mut rng), call).await?;
+            sleep(Duration::from_millis(rng.u64(..PAUSE_MS_MAX / 2))).await;
+        }
+        Ok(())
+    }
+
+    async fn raise_and_read(&self, counter: usize, mut rng: Rng) -> Result<(), String> {
+        let (mut status, mut host) = (HonestStatus::default(), 1);
+        loop {
+            sleep(Duration::from_millis(rng.u64(..PAUSE_MS_MAX))).await;
+            if !status.needs_retry() {
+                host = self.draw_host(&mut rng);
+            }
+            let (is_last, sent_at) = (*self.stage.borrow() == Stage::Finished, now());
+            let is_written = self.send(host, self.ledger.raise(counter, sent_at)).await?;
+            status
+                .check(!is_written && (self.is_well)(host), now())
+                .map_err(|anomaly| format!("host {host}, counter {counter}: {anomaly}"))?;
+            if !is_written {
+                continue;
+            }
+            // A stale read is most likely right after a write, and at a leader that has just been deposed.
+            let (reader, is_slow) = (self.draw_host(&mut rng), now() > sent_at + SLOW_WRITE);
+            let readers = (1..=self.endpoints.len()).filter(|host| is_slow || *host == reader);
+            let reads = readers.map(|host| match rng.u8(..10) {
+                0 => self.send(host, self.ledger.list(counter, now())),
+                _ => self.send(host, self.ledger.read(counter, now())),
+            });
+            try_join_all(reads).await?;
+            if is_last {
+                return Ok(());
+            }
         }
     }
 
-    /// Raises the counters, each until it has been checked after the last operation.
-    pub(crate) async fn run<D: Backend>(
-        &self,
-        backend: &D,
-        endpoints: &[String],
-        stage: &watch::Receiver<Stage>,
-        mut rng: Rng,
-    ) -> Result<(), String> {
-        let counters = (0..COUNTERS).map(|number| {
-            let mut rng = rng.fork();
-            async move {
-                loop {
-                    sleep(Duration::from_millis(rng.u64(..PAUSE_MS_MAX))).await;
-                    let is_last = *stage.borrow() == Stage::Finished;
-                    let endpoint = &endpoints[rng.usize(..endpoints.len())];
-                    if self.raise(number, backend, endpoint).await? && is_last {
-                        return Ok::<_, String>(());
-                    }
-                }
-            }
-        });
-        try_join_all(counters).await.map(drop)
+    fn draw_host(&self, rng: &mut Rng) -> usize {
+        rng.usize(1..=self.endpoints.len())
     }
 
-    /// Returns whether the write was acknowledged.
-    async fn raise<D: Backend>(
-        &self,
-        number: usize,
-        backend: &D,
-        endpoint: &str,
-    ) -> Result<bool, String> {
-        let call = Call::Write(Transaction {
-            writes: vec![Write::Update(key(number), Update::Add(1), None, None)],
-            ..Transaction::default()
-        });
-        let request = Request { call, token: None };
-        let endpoint = endpoint.parse().expect("a legal endpoint");
-        let response = backend.deliver(&endpoint, request.to_http(), Upload::Whole);
-        let response = timeout(RESPONSE_TIMEOUT, response)
-            .await
-            .ok()
-            .and_then(Result::ok);
-        let reply = response.map_or(Reply::Lost, |response| request.call.decode(&response));
-        let counter = &mut self.0.lock()[number];
-        let Reply::Committed(committed) = &reply else {
-            counter.most += u64::from(reply.is_unknown());
-            return Ok(false);
+    /// Sends a call, and judges its reply. Returns whether the reply has a version.
+    async fn send(&self, host: usize, call: Call) -> Result<bool, String> {
+        let request = Request {
+            call: encode(&call),
+            token: None,
         };
-        counter.most += 1;
-        let value = committed
-            .results
-            .first()
-            .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-        let (Counter { least, most }, key) = (*counter, key(number));
-        match value {
-            Some(value) if value <= least => Err(format!(
-                "an acknowledged write is lost: {key} was {least}, and is {value} after one more write at {endpoint}"
-            )),
-            Some(value) if value > most => Err(format!(
-                "a write has counted twice, or despite its refusal: {key} is {value} after {most} writes"
-            )),
-            value => {
-                counter.least = value.unwrap_or(least + 1);
-                Ok(true)
-            }
-        }
+        let endpoint = self.endpoints[host - 1].parse().expect("a legal endpoint");
+        let response = self
+            .backend
+            .deliver(&endpoint, request.to_http(), Upload::Whole);
+        let reply = match timeout(RESPONSE_TIMEOUT, response).await {
+            Ok(Ok(response)) => decode(&request.call.decode(&response))
+                .ok_or_else(|| format!("host {host} has answered {call:?} with {response:?}"))?,
+            _ => Reply::Unknown,
+        };
+        let verdict = self.ledger.judge(&call, reply, now());
+        verdict.map_err(|anomaly| format!("host {host}: {anomaly}"))?;
+        Ok(matches!(reply, Reply::Found(..)))
     }
+}
+
+fn encode(call: &Call) -> api::Call {
+    let (key, mut transaction) = (call.key.to_string(), Transaction::default());
+    let write = match call.action {
+        Action::Read => return api::Call::Read(Query::Get(key, None), None),
+        Action::List => {
+            let listing = Query::List {
+                page: Page {
+                    range: Range::prefix(&key),
+                    limit: None,
+                    is_reverse: false,
+                },
+                is_consistent: false,
+                has_session_ttls: false,
+                delimiters: &[],
+            };
+            return api::Call::Read(listing, None);
+        }
+        Action::Add(amount) => Write::Update(key, Update::Add(amount.cast_signed()), None, None),
+        Action::Lock(ttl) => {
+            transaction.checks.push(Check::Version(key.clone(), None));
+            let ttl = Ttl {
+                seconds: ttl.as_secs(),
+                is_held: false,
+            };
+            Write::Put(key, "held".into(), Some(ttl), None)
+        }
+        Action::Commit(id) => {
+            transaction.id = Some(format!("00000000-0001-4000-8000-{id:012x}"));
+            Write::Put(key, "held".into(), None, None)
+        }
+    };
+    transaction.writes.push(write);
+    api::Call::Write(transaction)
+}
+
+/// Returns `None` for a malformed reply.
+fn decode(reply: &api::Reply) -> Option<Reply> {
+    let (version, value) = match reply {
+        api::Reply::Committed(it) => (it.versions.values().next(), it.results.first()),
+        api::Reply::Rows(found) => match found.rows.first() {
+            Some(row) => (row.version.as_ref(), row.value.as_ref()),
+            None => return Some(Reply::Absent),
+        },
+        _ if reply.is_unknown() => return Some(Reply::Unknown),
+        _ if reply.code()? == "key_not_found" => return Some(Reply::Absent),
+        _ => return Some(Reply::Refused),
+    };
+    let value = value.map(|value| parse_counter(value));
+    Some(Reply::Found(version?.parse().ok()?, value))
 }

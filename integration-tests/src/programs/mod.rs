@@ -34,7 +34,7 @@ use trandb_security::{AccessControl, Tokens};
 use trandb_server::http::Layers;
 
 use self::driver::Driver;
-pub(crate) use self::ledger::Ledger;
+pub(crate) use self::ledger::{COUNTERS, LedgerClients};
 pub use self::{
     copies::{PROMOTED, RESTORED},
     races::{race_on_cluster, race_on_single_server},

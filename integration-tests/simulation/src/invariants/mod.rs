@@ -12,11 +12,12 @@
 //! | replicas with the same applied entries are equal | after each tick | `state_machine_safety` |
 //! | no lock without a prepared attempt | after each tick | `no_orphaned_locks` |
 //! | one decision per transaction | at each reply of a shard | `atomic_commitment` |
+//! | a node that is well can write | at each write of the ledger | `honest_status` |
 //! | all nodes are ready and equal | after the faults | `convergence` |
 //!
 //! A check is skipped in ticks that change none of its inputs.
 //!
-//! Tests add invariants of client histories: durability, linearizability, no unwritten values.
+//! The [ledger](crate::ledger) judges the histories of clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +33,7 @@ use crate::AdminQueues;
 mod atomic_commitment;
 mod convergence;
 mod election_safety;
+mod honest_status;
 mod known_voters;
 mod log_matching;
 mod no_orphaned_locks;
@@ -44,6 +46,7 @@ pub use self::{
     atomic_commitment::AtomicCommitment,
     convergence::{find_divergence, find_membership_divergence, replica_hosts},
     election_safety::ElectionSafety,
+    honest_status::HonestStatus,
     known_voters::KnownVoters,
     log_matching::LogMatching,
     no_orphaned_locks::find_orphaned_locks,

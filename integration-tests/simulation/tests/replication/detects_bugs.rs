@@ -16,19 +16,15 @@ use trandb_cluster::{
     peer::MemberId,
     protocol::SUPPORTED,
 };
-use trandb_common::{Key, Partitioning, Value, Version};
+use trandb_common::{Key, Partitioning, Version};
 use trandb_engine::{
-    AttemptId, Command, Commit, Condition, Decision, Digest, Finalize, HomeDecision, LogTime,
-    Reply, Resolve, ResolveScope, Shard, ShardId, TransactionId, VersionedValue,
+    AttemptId, Command, Commit, Decision, Digest, Finalize, HomeDecision, LogTime, Reply, Resolve,
+    ResolveScope, Shard, ShardId, TransactionId,
 };
 use trandb_simulation::{
-    AdminAction, AtomicCommitment, ElectionSafety, KnownVoters, LogMatching, PersistentState,
-    RequestedSettings, StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
-};
-
-use super::invariants::{
-    History, HonestStatus, no_invented_values,
-    real_time::{Kept, Promise, Promises},
+    AdminAction, AtomicCommitment, ElectionSafety, HonestStatus, KnownVoters, LogMatching,
+    PersistentState, RequestedSettings, StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
+    ledger::{self, Action, Ledger},
 };
 
 const GROUP: GroupId = GroupId(1);
@@ -102,39 +98,9 @@ fn detects_a_forgotten_voter() {
 }
 
 #[test]
-fn detects_a_promise_that_ends_early() {
-    let mut shard = Shard::new(1);
-    let key = Key::new("lock").expect("legal");
-    let put = shard.apply(&Command::Put {
-        key: key.clone(),
-        value: Value::try_from("held".to_owned()).expect("legal"),
-        condition: Condition::default(),
-    });
-    let Reply::Written(version) = put else {
-        panic!("{put:?}");
-    };
-    for kept in [Kept::Lock(key), Kept::Outcome(TransactionId(1))] {
-        let (id, seconds) = (ShardId(0), Duration::from_secs);
-        let mut promises = Promises::default();
-        promises.add(Promise {
-            kept,
-            shard: id,
-            version,
-            until: seconds(2),
-        });
-        assert!(promises.check((id, EPOCH), &shard, seconds(1)).is_err());
-        assert_eq!(promises.check((id, EPOCH), &shard, seconds(2)), Ok(()));
-        let lagging = Shard::new(1);
-        assert_eq!(promises.check((id, EPOCH), &lagging, seconds(1)), Ok(()));
-    }
-}
-
-#[test]
 fn detects_a_well_node_that_cannot_write() {
     let mut invariant = HonestStatus::default();
-    let mut write = |unexplained, second| {
-        invariant.check((1, ShardId(0)), unexplained, Duration::from_secs(second))
-    };
+    let mut write = |unexplained, second| invariant.check(unexplained, Duration::from_secs(second));
     assert!((0..=8).all(|second| write(true, second).is_ok()));
     assert!(write(true, 9).is_err());
     assert_eq!(write(false, 10), Ok(()));
@@ -291,94 +257,78 @@ fn detects_contradictory_decisions() {
     }
 }
 
-struct TestHistory {
-    history: History,
-    key: Key,
+const START: Duration = Duration::ZERO;
+
+fn found(counter: u64, value: Option<u64>) -> ledger::Reply {
+    ledger::Reply::Found(Version { epoch: 1, counter }, value)
 }
 
-impl TestHistory {
-    fn new() -> Self {
-        Self {
-            history: History::default(),
-            key: Key::new("k").expect("legal"),
-        }
-    }
-
-    fn value(text: &str) -> Value {
-        Value::try_from(text).expect("legal")
-    }
-
-    fn version(counter: u64) -> Version {
-        Version { epoch: 1, counter }
-    }
-
-    fn written(&mut self, text: &str, counter: u64) {
-        let value = Self::value(text);
-        let floor = self.history.begin_put(&self.key, &value);
-        let version = Self::version(counter);
-        self.history.acknowledged(&self.key, &value, version, floor);
-    }
-
-    fn read(&mut self, text: &str, counter: u64, floor: u64) {
-        let found = VersionedValue {
-            value: Self::value(text),
-            version: Self::version(counter),
-        };
-        self.history.read(&self.key, Some(&found), floor);
-    }
-}
-
-#[test]
-fn detects_stale_read_of_replica() {
-    let mut clients = TestHistory::new();
-    clients.written("a", 1);
-    clients.written("b", 2);
-    clients.read("a", 1, 1);
-    assert_eq!(clients.history.take_violation(), None, "it began before");
-    let floor = clients.history.begin_read(&clients.key);
-    clients.read("a", 1, floor);
-    assert!(clients.history.take_violation().is_some());
-}
-
-#[test]
-fn detects_version_with_two_values() {
-    let mut clients = TestHistory::new();
-    clients.written("a", 1);
-    clients.written("b", 2);
-    clients.read("b", 1, 0);
-    assert!(clients.history.take_violation().is_some());
-}
-
-#[test]
-fn detects_version_assigned_twice() {
-    let mut clients = TestHistory::new();
-    clients.written("a", 1);
-    clients.written("b", 1);
-    assert!(clients.history.take_violation().is_some());
-}
-
-#[test]
-fn detects_read_of_unwritten_value() {
-    let mut clients = TestHistory::new();
-    clients.read("phantom", 1, 0);
-    assert!(clients.history.take_violation().is_some());
-}
-
-#[test]
-fn detects_unwritten_keys_in_replica() {
-    let mut clients = TestHistory::new();
-    let check = |clients: &TestHistory, shard: &Shard| {
-        no_invented_values::check(NodeId(1), shard, &clients.history)
+/// Begins a write of the only counter, and returns its amount too.
+fn raise(ledger: &Ledger) -> (ledger::Call, u64) {
+    let call = ledger.raise(0, START);
+    let Action::Add(amount) = call.action else {
+        panic!("{call:?}");
     };
-    let mut shard = Shard::new(1);
-    let _ = shard.apply(&Command::Put {
-        key: clients.key.clone(),
-        value: TestHistory::value("a"),
-        condition: Condition::default(),
-    });
-    assert!(check(&clients, &shard).is_err(), "an invented key");
-    clients.written("b", 1);
-    assert!(check(&clients, &shard).is_err(), "an invented value");
-    clients.written("a", 2);
-    assert_eq!(check(&clients, &shard), Ok(()));
+    (call, amount)
+}
+
+/// A ledger with the amounts of its writes: one with version 1, a refused one, and one with an unknown outcome.
+fn ledger_with_writes() -> (Ledger, [u64; 3]) {
+    let ledger = Ledger::new(1, 0, false);
+    let writes = [(); 3].map(|()| raise(&ledger));
+    let replies = [found(1, Some(writes[0].1)), ledger::Reply::Refused];
+    for ((call, _), reply) in writes.iter().zip(replies) {
+        assert_eq!(ledger.judge(call, reply, START), Ok(()));
+    }
+    (ledger, writes.map(|(_, amount)| amount))
+}
+
+#[test]
+fn detects_reads_that_no_writes_explain() {
+    let (_, [written, refused, unknown]) = ledger_with_writes();
+    let read = |reply| {
+        let (ledger, _) = ledger_with_writes();
+        ledger.judge(&ledger.read(0, START), reply, START)
+    };
+    assert_eq!(read(found(2, Some(written + unknown))), Ok(()));
+    for (reply, anomaly) in [
+        (ledger::Reply::Absent, "stale"),
+        (found(0, None), "stale"),
+        (found(2, Some(0)), "stale"),
+        (found(2, Some(2 * written)), "twice"),
+        (found(2, Some(written + 2 * unknown)), "twice"),
+        (found(2, Some(written + refused)), "refusal"),
+        (found(2, Some(unknown)), "two histories"),
+        (found(1, Some(written + unknown)), "two values"),
+    ] {
+        assert!(
+            read(reply).is_err_and(|it| it.contains(anomaly)),
+            "{reply:?}"
+        );
+    }
+}
+
+#[test]
+fn detects_lost_writes_and_reused_versions() {
+    for (kept, version, is_legal) in [(0, 2, true), (u64::MAX, 2, false), (0, 1, false)] {
+        let (ledger, _) = ledger_with_writes();
+        ledger.forgive(|_| kept);
+        let (call, amount) = raise(&ledger);
+        let verdict = ledger.judge(&call, found(version, Some(amount)), START);
+        assert_eq!(verdict.is_ok(), is_legal, "{verdict:?}");
+    }
+}
+
+#[test]
+fn detects_a_lock_or_an_outcome_that_ends_early() {
+    for seed in 0..20 {
+        let ledger = Ledger::new(0, 0, false);
+        let write = |version, seconds| {
+            let call = ledger.draw_timed_call(&mut fastrand::Rng::with_seed(seed), START);
+            ledger.judge(&call, found(version, None), Duration::from_secs(seconds))
+        };
+        assert_eq!(write(1, 0), Ok(()));
+        assert!(write(2, 1).is_err());
+        assert_eq!(write(2, 600), Ok(()));
+    }
 }

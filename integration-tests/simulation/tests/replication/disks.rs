@@ -4,7 +4,7 @@ use trandb_simulation::{Fault, env_number};
 use trandb_storage::Fsync;
 
 use super::{
-    plan::{DiskPlan, Plan, QuorumLoss},
+    plan::{Change, DiskPlan, Plan, QuorumLoss},
     run::{Outcome, run},
     seeds::hold,
 };
@@ -54,7 +54,7 @@ fn power_cut_at_any_operation_loses_no_write() {
         }),
         shards: 1,
         clients: 1,
-        value_bytes: 600,
+        key_bytes: 300,
         log_compact_at_bytes: 2_000,
         // Host 1 initiates the cluster. Host 3 falls behind and receives a snapshot.
         faults: vec![
@@ -147,4 +147,64 @@ fn damaged_node_joins_as_a_new_one() {
         ..Plan::fault_free(1)
     });
     assert_eq!((outcome.counts.damaged, outcome.counts.members), (1, 4));
+}
+
+/// Three nodes, whose clients also take locks and repeat transactions.
+fn timed_plan(seed: u64) -> Plan {
+    Plan {
+        disks: Some(DiskPlan::default()),
+        clients: 1,
+        keys: 10,
+        pause_ms: 100,
+        takes_locks: true,
+        ..Plan::fault_free(seed)
+    }
+}
+
+fn passing_with(seed: u64, change: Change) -> Outcome {
+    let pause = Change::Pause { ms: 2_000 };
+    passing(&Plan {
+        changes: vec![pause, change, Change::Settle, pause],
+        ..timed_plan(seed)
+    })
+}
+
+#[test]
+fn stalled_disk_is_bypassed() {
+    for seed in 1..3 {
+        passing_with(seed, Change::StallLeaderDisk);
+    }
+}
+
+#[test]
+fn full_disk_is_named_and_serves_reads() {
+    assert!(passing_with(1, Change::FillDisk { host: 1 }).counts.refused > 0);
+}
+
+#[test]
+fn nodes_swap_their_addresses() {
+    let counts = passing_with(1, Change::Swap { a: 1, b: 2 }).counts;
+    assert_eq!((counts.crashes, counts.members), (2, 3));
+}
+
+/// A majority is down for a while, and restarts apart from the other nodes. Its cluster time jumps when it meets them.
+#[test]
+fn locks_and_outcomes_last_in_real_time() {
+    let back_ms = 7_000;
+    let crashes = (1..=3).map(|host| (3_000, Fault::Crash { host, back_ms }));
+    let cuts = (1..=3).flat_map(|a| [4, 5].map(|b| (4_000, Fault::Partition { a, b })));
+    let outcome = passing(&Plan {
+        hosts: 5,
+        founders: 5,
+        replicas: 5,
+        crashes_during_partitions: true,
+        faults: crashes.chain(cuts).chain([(14_000, Fault::Heal)]).collect(),
+        faults_end_ms: 18_000,
+        ..timed_plan(1)
+    });
+    let counts = outcome.counts;
+    assert!(
+        counts.crashes == 3 && counts.locks > 3 && counts.outcomes > 3,
+        "{counts:?}"
+    );
 }

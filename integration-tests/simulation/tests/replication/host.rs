@@ -17,22 +17,21 @@ use trandb_cluster::{
 use trandb_common::{Key, Partitioning};
 use trandb_engine::{LogTime, ReadReply, route};
 use trandb_simulation::{
-    SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn, with_seed,
+    SimulatedListener, SimulatedNetwork, host_name, load_node, now, peer_address, random_source,
+    spawn, with_seed,
 };
 use trandb_storage::disk::{Disk as _, SimulatedDisk};
 
 use super::{
     bandwidth::Throttled,
-    client::{CLIENT_TIMEOUT, Client},
-    operator,
+    ledger_client::{self, CLIENT_TIMEOUT},
     plan::Plan,
-    timed_client::TimedClient,
     world::{Shared, World},
 };
 
 pub(crate) async fn run(host: usize, plan: Arc<Plan>, world: Shared) -> turmoil::Result {
     let begins = Duration::from_millis(plan.start_ms(host));
-    sleep(begins.saturating_sub(turmoil::sim_elapsed().unwrap_or_default())).await;
+    sleep(begins.saturating_sub(now())).await;
     let process = {
         let mut world = world.lock();
         world.processes_started += 1;
@@ -61,12 +60,12 @@ fn config(host: usize, process: u64, plan: &Plan, world: &World) -> Config {
                     .copied()
                     .unwrap_or_else(|| plan.name_host(host)),
             ),
-            peer_addr: world.peer_address(host),
+            peer_addr: peer_address(host),
             client_addr: String::new(),
             zone: String::new(),
         },
         seeds: (1..=if founds { plan.founders } else { plan.hosts })
-            .map(|host| world.peer_address(host))
+            .map(peer_address)
             .collect(),
         bootstrap_expect: if founds { plan.founders } else { JOIN_ONLY },
         cluster: ClusterConfig {
@@ -163,11 +162,10 @@ fn flip_bit_of_snapshot(disk: &SimulatedDisk, rng: &mut fastrand::Rng) {
 }
 
 async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) -> turmoil::Result {
-    let port = world.lock().peer_port(host);
     let limit = plan
         .bandwidth_limit
         .filter(|limit| host >= limit.first_host);
-    let listener = Throttled::new(SimulatedListener::bind_at(port).await?, limit);
+    let listener = Throttled::new(SimulatedListener::bind().await?, limit);
     let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
     let config = config(host, process, &plan, &world.lock());
     let node = Node::start_from(stored, config, SimulatedNetwork, listener)?;
@@ -176,8 +174,11 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
         world.nodes.insert(host, (first_process, node.clone()));
         world.admin.open(host, &node, Partitioning::NONE);
     }
-    spawn_clients((host, process), &node, &plan, &world);
-    spawn(operator::run(host, node.clone(), world.clone()));
+    for number in 0..plan.clients {
+        let rng = fastrand::Rng::with_seed(plan.seed ^ (process << 16) ^ number);
+        let (node, plan, world) = (node.clone(), Arc::clone(&plan), world.clone());
+        spawn(ledger_client::run(host, node, rng, plan, world));
+    }
     if let Some((at, stopping)) = plan.stops
         && stopping == host
         && process == host as u64
@@ -201,7 +202,7 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
             // A second request could hit the new node of that name.
             let tries = if back_ms.is_some() { 1 } else { 3 };
             spawn(async move {
-                let passed = turmoil::sim_elapsed().unwrap_or_default();
+                let passed = now();
                 sleep(at.saturating_sub(passed)).await;
                 // The request may fail, for example without a leader. An unknown outcome is repeated.
                 for _ in 0..tries {
@@ -217,12 +218,7 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
         }
     }
     if !plan.quorum_losses.is_empty() {
-        spawn(recover_when_survivor(
-            host,
-            node.clone(),
-            Arc::clone(&plan),
-            world.clone(),
-        ));
+        spawn(recover_when_survivor(host, node.clone(), world.clone()));
     }
     match node.exit_reason().await {
         ExitReason::Superseded(_) => std::future::pending().await,
@@ -241,61 +237,23 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
     Ok(())
 }
 
-/// Spawns the clients of a process. They begin when its node has joined.
-fn spawn_clients((host, process): (usize, u64), node: &Node, plan: &Arc<Plan>, world: &Shared) {
-    let rng = |number| fastrand::Rng::with_seed(plan.seed ^ (process << 16) ^ number);
-    for number in 0..plan.clients {
-        let client = Client {
-            host,
-            process,
-            number,
-            node: node.clone(),
-            rng: rng(number),
-            written: 0,
-            plan: Arc::clone(plan),
-            world: world.clone(),
-        };
-        spawn(async move {
-            if let Some(router) = client.node.joined().await {
-                client.run(router).await;
-            }
-        });
-    }
-    if plan.takes_locks {
-        let (rng, node, world) = (rng(plan.clients), node.clone(), world.clone());
-        let fastest_clock = plan.fastest_clock();
-        spawn(async move {
-            if let Some(router) = node.joined().await {
-                let clock = node.clock();
-                TimedClient {
-                    rng,
-                    clock,
-                    fastest_clock,
-                    router,
-                    world,
-                }
-                .run()
-                .await;
-            }
-        });
-    }
-}
-
 /// Recovers the cluster whenever this node is its only survivor.
-async fn recover_when_survivor(host: usize, node: Node, plan: Arc<Plan>, world: Shared) {
+async fn recover_when_survivor(host: usize, node: Node, world: Shared) {
     loop {
         sleep(Duration::from_millis(500)).await;
         let is_left = |left: &mut usize| *left == host;
         let goes_on = world.lock().survivor.take_if(is_left);
         if goes_on.is_some() {
-            let recovered = recover_and_verify(&node, &plan, &world).await;
+            let recovered = recover_and_verify(&node, &world).await;
             // A panic in a simulated process would end the whole simulation.
-            world.lock().violation = recovered.err();
+            if let Err(violation) = recovered {
+                world.lock().violation = Some(violation);
+            }
         }
     }
 }
 
-async fn recover_and_verify(node: &Node, plan: &Plan, world: &Shared) -> Result<(), String> {
+async fn recover_and_verify(node: &Node, world: &Shared) -> Result<(), String> {
     let me = node.status().map(|status| status.me.node);
     let others = node.status().map_or_else(Vec::new, |status| status.members);
     let others = others.into_iter().filter(|member| Some(member.node) != me);
@@ -308,7 +266,8 @@ async fn recover_and_verify(node: &Node, plan: &Plan, world: &Shared) -> Result<
     let recovered = node.recover(&dead, &[], Instant::now() + Duration::from_secs(5));
     let recovered = recovered.await.map_err(|error| error.to_string())?;
     let router = node.joined().await.ok_or("the node has stopped")?;
-    for key in (0..plan.keys).map(|number| format!("k{number}")) {
+    let counters = world.lock().ledger.acknowledged();
+    for key in counters.into_keys() {
         let key = Key::new(&key).expect("legal");
         let shard = route(&key, router.layout());
         let read = router

@@ -6,7 +6,7 @@
 //! which `.cargo/config.toml` sets.
 //!
 //! A [`plan`] describes the load and the faults of a run. [`run`] plays it on processes ([`host`]),
-//! checks the [`invariants`] after every tick, ends the faults and waits for agreement.
+//! checks the invariants after every tick, ends the faults and waits for agreement.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
@@ -14,22 +14,18 @@ compile_error!(
 );
 
 mod bandwidth;
-mod client;
 mod clocks;
 mod detects_bugs;
 mod determinism;
-mod disasters;
 mod disks;
 mod host;
-mod invariants;
+mod ledger_client;
 mod membership;
-mod operator;
 mod plan;
 mod run;
 mod scale;
 mod scenarios;
 mod seeds;
 mod throughput;
-mod timed_client;
 mod trace;
 mod world;

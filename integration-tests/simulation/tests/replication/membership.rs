@@ -32,7 +32,7 @@ impl Plan {
             clients: 1,
             keys: *rng.choice(&[10, 10, 50]).expect("not empty"),
             pause_ms: *rng.choice(&[10, 30, 60]).expect("not empty"),
-            value_bytes: *rng.choice(&[20, 400]).expect("not empty"),
+            key_bytes: *rng.choice(&[10, 200]).expect("not empty"),
             // A short log forces new replicas to take a snapshot; a long one has all entries for them.
             log_compact_at_bytes: *rng
                 .choice(&[2_000, 10_000_000, 10_000_000])

@@ -1,4 +1,4 @@
-//! The plan of a run of whole nodes: cluster, load, faults, membership changes and disasters.
+//! The plan of a run of whole nodes: cluster, load, faults and membership changes.
 
 use std::{ops::Range, time::Duration};
 
@@ -41,16 +41,18 @@ pub(crate) struct Plan {
     pub(crate) replicas: u8,
     /// The number in each process.
     pub(crate) clients: u64,
-    pub(crate) keys: u64,
+    /// The number of the ledger's counters.
+    pub(crate) keys: usize,
     /// The number of writes among ten requests of a client.
     pub(crate) writes_in_ten: u8,
-    /// Whether each process has a further client, which takes locks and commits under ids.
+    /// Whether the clients also take locks and commit under ids.
     pub(crate) takes_locks: bool,
     /// The average pause between two requests of a client.
     pub(crate) pause_ms: u64,
     /// The periods in which the clients begin no request, in milliseconds.
     pub(crate) quiet_ms: Vec<Range<u64>>,
-    pub(crate) value_bytes: usize,
+    /// The least size of a key. It decides how fast logs and snapshots grow.
+    pub(crate) key_bytes: usize,
     pub(crate) log_compact_at_bytes: usize,
     /// The size up to which a log keeps entries for lagging replicas. Writes are refused at twice this size. Both
     /// limits grow with the shard. `None` for the sizes of the product.
@@ -106,7 +108,7 @@ impl Plan {
             takes_locks: false,
             pause_ms: 20,
             quiet_ms: Vec::new(),
-            value_bytes: 40,
+            key_bytes: 20,
             log_compact_at_bytes: 20_000,
             log_pinned_bytes_max: None,
             bandwidth_limit: None,
@@ -145,13 +147,10 @@ impl Plan {
         self
     }
 
-    /// The highest rate of any clock in the run.
-    pub(crate) fn fastest_clock(&self) -> ClockRate {
-        let rates = self.faults.iter().filter_map(|(_, fault)| match fault {
-            Fault::Drift { rate, .. } | Fault::DriftFollowers { rate } => Some(*rate),
-            _ => None,
-        });
-        rates.max().unwrap_or(ClockRate::EXACT)
+    /// Whether any clock of the run drifts.
+    pub(crate) fn has_drift(&self) -> bool {
+        let mut faults = self.faults.iter();
+        faults.any(|(_, fault)| matches!(fault, Fault::Drift { .. } | Fault::DriftFollowers { .. }))
     }
 
     /// Whether the clients begin no request at `now`.
@@ -176,7 +175,7 @@ impl Plan {
     }
 }
 
-/// A membership change, or a condition for the next one.
+/// A change of the members or their disks, or a condition for the next change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Change {
     /// Starts a node on an unused host, which joins the cluster.
@@ -198,32 +197,12 @@ pub(crate) enum Change {
     Settle,
     /// Waits for a fixed time.
     Pause { ms: u64 },
-    /// Plays a disaster, whose details follow from `seed`.
-    Disaster { disaster: Disaster, seed: u64 },
-}
-
-/// Several faults at once. All of them need nodes with disks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Disaster {
-    /// Members are removed. Before their shards have moved, as many nodes die as can without a loss of
-    /// data. An operator recovers the cluster. Later the dead nodes may start again from their disks.
-    DeathsDuringRemoval,
-    /// A member is removed, and all hosts lose their power before its shards have moved.
-    PowerCutDuringRemoval,
-    /// A majority is down for a while. It restarts apart from the other nodes, and meets them later.
-    MajorityRestartsApart,
-    /// The cluster time of one node leaps by hours, as if it had met a node that has counted them.
-    ClockLeap,
-    /// The disk of one node hangs for a while.
-    StalledDisk,
-    /// The disk of one node is full for a while.
-    FullDisk,
-    /// Some nodes or all of them start at new addresses.
-    Move,
-    /// All nodes start at new addresses, and a removed one too.
-    MoveWithRemovedNode,
-    /// Two nodes swap their addresses.
-    Swap,
+    /// Lets the disk of the first shard's leader hang for a while. All nodes must write again meanwhile.
+    StallLeaderDisk,
+    /// Leaves a disk full for a while. Reads must go on.
+    FillDisk { host: usize },
+    /// Restarts two nodes, each on the host of the other. No later change may name these hosts.
+    Swap { a: usize, b: usize },
 }
 
 /// The disks of a run. Each crash of a process is a power cut for its own disk.

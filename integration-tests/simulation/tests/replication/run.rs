@@ -10,24 +10,22 @@ use std::{
 use trandb_cluster::{
     cluster_map::{ClusterMap, MemberState},
     group::Role,
-    node::NodeStatus,
 };
-use trandb_engine::{Layout, ReadReply, ShardId, route};
+use trandb_engine::{Layout, ShardId, route};
 use trandb_simulation::{
     Driver, Fault, Hosts, Invariants, ProcessFault, find_divergence, find_membership_divergence,
-    host_name, replica_hosts,
+    host_name, ledger::Ledger, replica_hosts,
 };
 
 use super::{
     host,
-    invariants::{durability, no_invented_values, no_refused_writes},
+    ledger_client::decode_read,
     plan::{DiskPlan, Plan, QuorumLoss},
     world::{Counts, Shared, World},
 };
 
 mod changes;
-mod disasters;
-mod moves;
+mod disks;
 mod power_cuts;
 
 /// The interval of checks that take longer than a tick.
@@ -82,6 +80,7 @@ struct Run<'a> {
 /// Runs `plan` to its end, or to the first violation.
 pub(crate) fn run(plan: &Plan) -> Outcome {
     let world = Shared::default();
+    world.lock().ledger = Ledger::new(plan.keys, plan.key_bytes, plan.has_drift());
     let mut run = Run::new(plan, &world);
     let played = panic::catch_unwind(AssertUnwindSafe(|| run.play()));
     let duration = run.now();
@@ -189,7 +188,24 @@ impl Run<'_> {
             .find_map(|(_, node)| node.map())
             .map(|map| map.layout());
         let layout = layout.ok_or("no member is left")?;
-        check_converged(&world, layout)
+        self.check_converged(&world, layout)
+    }
+
+    /// Judges each counter of each replica like a read.
+    fn check_converged(&self, world: &World, layout: Layout) -> Result<(), String> {
+        for counter in 0..self.plan.keys {
+            let call = world.ledger.read(counter, self.now());
+            let shard = route(&call.key, layout);
+            for host in replica_hosts(world.members(), shard) {
+                let read = world.nodes[&host]
+                    .1
+                    .replica(shard, |_, it| it.read(&call.key));
+                let reply = decode_read(read.ok_or("a voter has no replica")?);
+                let verdict = world.ledger.judge(&call, reply, self.now());
+                verdict.map_err(|anomaly| format!("the replica of host {host}: {anomaly}"))?;
+            }
+        }
+        Ok(())
     }
 
     /// The expected number of members at the end.
@@ -214,24 +230,16 @@ impl Run<'_> {
         self.hosts.step()?;
         self.cut_power_if_due();
         let mut world = self.world.lock();
-        let violation = world.history.take_violation();
-        if let Some(violation) = violation.or(world.violation.take()) {
+        if let Some(violation) = world.violation.take() {
             return Err(violation);
         }
         let nodes = world.nodes.iter();
         let nodes = nodes.map(|(host, (process, node))| (*host, *process, node));
-        let mut has_applied = false;
         let report = self
             .invariants
-            .check_tick(nodes, &world.admin, |node, shard| {
-                has_applied = true;
-                durability::check(node, shard, &world.history)?;
-                no_invented_values::check(node, shard, &world.history)?;
-                no_refused_writes::check(node, shard, &world.history)
+            .check_tick(nodes, &world.admin, |_, shard| {
+                world.ledger.check_replica(shard)
             })?;
-        if has_applied {
-            check_promises(&world, now)?;
-        }
         if now.as_millis().is_multiple_of(500) {
             let mut maps = world.nodes.values().filter_map(|(_, node)| node.map());
             let is_dead = |map: ClusterMap| {
@@ -381,48 +389,4 @@ impl Run<'_> {
         self.end_process(host);
         self.hosts.start_after(host, back_ms);
     }
-}
-
-/// Checks all replicas against the promises of their shards.
-fn check_promises(world: &World, now: Duration) -> Result<(), String> {
-    for (host, node) in world.nodes() {
-        let replicas = node.progress().into_iter().flatten();
-        for shard in replicas.filter_map(|replica| replica.group.shard()) {
-            let checked = node.replica(shard, |status, state| {
-                world.promises.check((shard, status.epoch), state, now)
-            });
-            checked
-                .unwrap_or(Ok(()))
-                .map_err(|broken| format!("host {host}: {broken}"))?;
-        }
-    }
-    Ok(())
-}
-
-/// Checks equal nodes: each key has the last version that a client has seen, or a later one.
-fn check_converged(world: &World, layout: Layout) -> Result<(), String> {
-    for (host, node) in world.members() {
-        for key in world.history.keys() {
-            let shard = route(key, layout);
-            let holds = |status: &NodeStatus| {
-                let mut groups = status.groups.iter();
-                groups.any(|group| group.shard == Some(shard) && group.role.is_some())
-            };
-            if !node.status().as_ref().is_some_and(holds) {
-                continue;
-            }
-            let read = node.replica(shard, |_, shard| shard.read(key));
-            let Some(ReadReply::Done(found)) = read else {
-                return Err(format!("{key} is locked at host {host}"));
-            };
-            let has = found.map_or(0, |found| found.version.counter);
-            let floor = world.history.floor(key);
-            if has < floor {
-                return Err(format!(
-                    "lost: version {floor} of {key} was acknowledged or read, host {host} has {has}"
-                ));
-            }
-        }
-    }
-    Ok(())
 }

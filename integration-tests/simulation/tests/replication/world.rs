@@ -7,16 +7,16 @@ use std::{
 
 use trandb_cluster::{
     ids::Epoch,
-    node::{AdminError, Node, NodeStatus},
+    node::{Node, NodeStatus, RequestError},
 };
-use trandb_simulation::{AdminQueues, PEER_PORT, SharedState, host_name};
+use trandb_simulation::{
+    AdminQueues, SharedState,
+    ledger::{Action, Call, Ledger, Reply},
+    now,
+};
 use trandb_storage::disk::SimulatedDisk;
 
-use super::{
-    invariants::{History, HonestStatus, real_time::Promises},
-    plan::Plan,
-    trace::Trace,
-};
+use super::{plan::Plan, trace::Trace};
 
 /// Events of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,11 +44,9 @@ pub(crate) struct Counts {
     pub(crate) recovered: usize,
     /// Disks that were replaced, because a start found damage.
     pub(crate) damaged: usize,
-    /// Removed nodes that have started again from their disks.
-    pub(crate) returned: usize,
     /// Locks that were taken.
     pub(crate) locks: usize,
-    /// Transactions whose outcomes were retained.
+    /// Transactions with ids that were committed or repeated.
     pub(crate) outcomes: usize,
 }
 
@@ -69,7 +67,6 @@ impl Counts {
         self.presumed_dead |= other.presumed_dead;
         self.recovered += other.recovered;
         self.damaged += other.damaged;
-        self.returned += other.returned;
         self.locks += other.locks;
         self.outcomes += other.outcomes;
     }
@@ -97,17 +94,6 @@ impl Counts {
     }
 }
 
-/// A recovery that has not succeeded yet.
-#[derive(Debug, Clone)]
-pub(crate) struct PendingRecovery {
-    /// The host that is asked.
-    pub(crate) at: usize,
-    /// The names of the nodes that are declared dead.
-    pub(crate) dead: Vec<String>,
-    /// The last refusal.
-    pub(crate) error: Option<AdminError>,
-}
-
 #[derive(Default)]
 pub(crate) struct World {
     /// The live processes by host, each with its number, or with that of the first one on its disk.
@@ -116,15 +102,11 @@ pub(crate) struct World {
     pub(crate) processes_started: u64,
     /// The disks by host, each with the number of its first process.
     pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
-    /// How often the node of each host has moved to the next port.
-    pub(crate) moves: BTreeMap<usize, u16>,
     /// The hosts that run the node of another host, each with that host.
     pub(crate) guests: BTreeMap<usize, usize>,
     /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
     pub(crate) removed: Vec<(usize, u64)>,
-    pub(crate) history: History,
-    pub(crate) promises: Promises,
-    pub(crate) honest_status: HonestStatus,
+    pub(crate) ledger: Ledger,
     /// A violation that a process has found itself.
     pub(crate) violation: Option<String>,
     pub(crate) counts: Counts,
@@ -134,24 +116,39 @@ pub(crate) struct World {
     pub(crate) refusing: BTreeSet<usize>,
     /// The host that has to recover the cluster.
     pub(crate) survivor: Option<usize>,
-    pub(crate) recovery: Option<PendingRecovery>,
     pub(crate) clients_paused: bool,
     pub(crate) trace: Trace,
 }
 
 impl World {
-    pub(crate) fn peer_port(&self, host: usize) -> u16 {
-        PEER_PORT + self.moves.get(&host).copied().unwrap_or(0)
-    }
-
-    /// The current address of a host for its peers.
-    pub(crate) fn peer_address(&self, host: usize) -> String {
-        format!("{}:{}", host_name(host), self.peer_port(host))
-    }
-
-    pub(crate) fn record_refusal(&mut self, host: usize) {
-        self.counts.refused += 1;
-        self.refusing.insert(host);
+    /// Traces and counts a call that has ended.
+    pub(crate) fn record_call(
+        &mut self,
+        host: usize,
+        call: &Call,
+        result: &Result<Reply, RequestError>,
+    ) {
+        let (key, action) = (call.key.as_str(), call.action);
+        self.trace
+            .add(format_args!("{host} {action:?} {key:.13}: {result:?}"));
+        match (result, action) {
+            (Err(error), _) if error.changed_nothing() => {
+                self.counts.refused += 1;
+                self.counts.overloaded += usize::from(*error == RequestError::Overloaded);
+                self.refusing.insert(host);
+            }
+            (Err(_), Action::Read | Action::List) => panic!("a read changes nothing"),
+            (Err(_), _) => self.counts.unknown += 1,
+            (Ok(Reply::Refused), _) => {}
+            (_, Action::Add(_)) => {
+                self.counts.written += 1;
+                self.last_written.insert(host, now());
+            }
+            (_, Action::Read) => self.counts.read += 1,
+            (_, Action::List) => self.counts.listed += 1,
+            (_, Action::Lock(_)) => self.counts.locks += 1,
+            (_, Action::Commit(_)) => self.counts.outcomes += 1,
+        }
     }
 
     /// The live nodes by host.

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use trandb_cluster::ids::Epoch;
+use trandb_simulation::ledger::Ledger;
 
 use super::state::ClusterState;
 use crate::{
-    programs::{Ledger, Stage},
+    programs::{COUNTERS, Stage},
     scenario::ClusterPlan,
 };
 
@@ -37,7 +38,7 @@ impl Operator {
         }
         Self {
             stage: watch::Sender::new(Stage::Stable),
-            ledger: Ledger::default(),
+            ledger: Ledger::new(COUNTERS, 0, plan.has_drift()),
             is_at_work: false,
             needs_calm: false,
             epoch: Epoch::FIRST,

@@ -17,8 +17,8 @@ use trandb_cluster::node::Node;
 use trandb_database::memory::MemoryBudget;
 use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
-    AdminAction, Driver, Fault, Hosts, Invariants, ProcessFault, SharedState, find_divergence,
-    find_membership_divergence, replica_hosts, with_seed,
+    AdminAction, Driver, Fault, HonestStatus, Hosts, Invariants, ProcessFault, SharedState,
+    find_divergence, find_membership_divergence, ledger::Ledger, replica_hosts, with_seed,
 };
 
 use super::{
@@ -29,7 +29,7 @@ use super::{
     state::{PausedCoordinator, Resume, SharedCluster},
 };
 use crate::{
-    programs::{self, Ledger, Stage},
+    programs::{self, LedgerClients, Stage},
     runner::{
         FinalState, Run, RunEnd, budgets,
         instrumentation::Instrumentation,
@@ -625,7 +625,14 @@ async fn run_clients_and_audit(
     let backend = ProcessBackend(cluster.clone());
     if plan.deployment.is_some() {
         let (backend, tally) = (Arc::new(backend), &instrumentation.tally);
-        let counting = ledger.run(&*backend, &endpoints, &stage, scenario.seed.rng("ledger"));
+        let ledger = LedgerClients {
+            ledger,
+            backend: &*backend,
+            endpoints: &endpoints,
+            stage: &stage,
+            is_well: &|host| cluster.lock().node(host).is_some_and(HonestStatus::is_well),
+        };
+        let counting = ledger.run(scenario.seed.rng("ledger"));
         let calling = programs::run_in_deployment(
             Arc::clone(&backend),
             &endpoints,

@@ -79,13 +79,15 @@ impl Run<'_> {
             Change::CompactLogs => self.compact_logs(),
             Change::Settle => self.settle()?,
             Change::Pause { ms } => self.pause(ms)?,
-            Change::Disaster { disaster, seed } => self.play_disaster(disaster, seed)?,
+            Change::StallLeaderDisk => self.stall_leader_disk()?,
+            Change::FillDisk { host } => self.fill_disk(host)?,
+            Change::Swap { a, b } => self.swap_hosts(a, b),
         }
         Ok(())
     }
 
     /// Asks other members to remove the node of a host until the map confirms it.
-    pub(super) fn remove(&mut self, host: usize) -> Result<(), String> {
+    fn remove(&mut self, host: usize) -> Result<(), String> {
         self.members.remove(&host);
         let mut next_request = self.now();
         self.until(|run| {
@@ -120,7 +122,7 @@ impl Run<'_> {
     }
 
     /// Waits until all members are ready and every group has its desired voters.
-    pub(super) fn settle(&mut self) -> Result<(), String> {
+    fn settle(&mut self) -> Result<(), String> {
         self.until(|run| {
             let world = run.world.lock();
             find_membership_divergence(world.members(), run.members.len())
@@ -138,10 +140,7 @@ impl Run<'_> {
 
     /// Waits until `missing` returns `None`. Fails with its last result after
     /// [`CONVERGENCE_TIMEOUT`].
-    pub(super) fn until(
-        &mut self,
-        missing: impl FnMut(&mut Self) -> Option<String>,
-    ) -> Result<(), String> {
+    fn until(&mut self, missing: impl FnMut(&mut Self) -> Option<String>) -> Result<(), String> {
         let end = self.now() + CONVERGENCE_TIMEOUT;
         self.run_until(end, "the membership does not settle", missing)
     }

@@ -36,14 +36,6 @@ impl Run<'_> {
         } else if self.disks.cut_at_operation.take_if(is_reached).is_none() {
             return;
         }
-        drop(world);
-        self.cut_power();
-    }
-
-    /// Crashes all processes, and starts them again soon.
-    pub(super) fn cut_power(&mut self) {
-        let now = self.now();
-        let mut world = self.world.lock();
         world.trace.add(format_args!("{now:?} power cut"));
         let mut running: Vec<usize> = world.disks.keys().copied().collect();
         drop(world);

@@ -133,6 +133,7 @@ fn unanswered_writes_have_unknown_outcome() {
         };
         let plan = Plan {
             shards: 3,
+            writes_in_ten: 8,
             faults: (0..).zip(ways).flat_map(cut).collect(),
             faults_end_ms: 18_000,
             ..Plan::fault_free(seed)

@@ -9,7 +9,7 @@ fn snapshot_during_writes(seed: u64) -> Plan {
     Plan {
         shards: 1,
         keys: 100,
-        value_bytes: 1_000,
+        key_bytes: 500,
         writes_in_ten: 9,
         faults: vec![(
             8_000,
@@ -59,7 +59,7 @@ fn slow_minority_does_not_block_writes() {
             shards: 1,
             clients: 10,
             pause_ms: 10,
-            value_bytes: 400,
+            key_bytes: 200,
             writes_in_ten: 10,
             dead_after_ms: 30_000,
             log_pinned_bytes_max: Some(60_000),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trandb_simulation::Fault;
 
-use super::{super::plan::Change, Plan, SEEDS, run_without_violation};
+use super::{super::plan::Change, Outcome, Plan, SEEDS, run_without_violation};
 
 /// Followers as faults count them: the leader is not one of them.
 const FIRST_FOLLOWER: usize = 0;
@@ -289,4 +289,48 @@ fn membership_change_survives_its_leader() {
             assert!(counts.joint_faults > 0, "{fault:?}: {counts:?}");
         }
     }
+}
+
+/// Host 1 is removed from four nodes, and its shards take about 20 seconds to arrive at the others.
+fn slow_removal() -> Plan {
+    Plan {
+        hosts: 4,
+        shards: 2,
+        keys: 400,
+        pause_ms: 10,
+        key_bytes: 400,
+        log_compact_at_bytes: 2_000,
+        faults: vec![(8_000, Fault::Latency { max_ms: 150 })],
+        faults_end_ms: 0,
+        changes: vec![
+            Change::Join { host: 4 },
+            Change::Settle,
+            Change::Pause { ms: 8_000 },
+            Change::Leave { host: 1 },
+            Change::Pause { ms: 12_000 },
+        ],
+        ..Plan::fault_free(1)
+    }
+}
+
+fn run_with_snapshots(plan: &Plan) -> Outcome {
+    let outcome = run_without_violation(plan);
+    assert!(outcome.counts.snapshots > 1, "{:?}", outcome.counts);
+    outcome
+}
+
+#[test]
+fn ready_node_serves_a_shard_that_it_receives() {
+    let mut refusing = run_with_snapshots(&slow_removal()).refusing;
+    refusing.remove(&1);
+    assert!(refusing.is_empty(), "members have refused: {refusing:?}");
+}
+
+/// A node of an earlier release would exit at the later version, and take its votes along.
+#[test]
+fn version_waits_for_a_removed_voter() {
+    run_with_snapshots(&Plan {
+        first_host_offers: trandb_cluster::protocol::READ_LEASES,
+        ..slow_removal()
+    });
 }

@@ -44,7 +44,7 @@ fn joining_node_does_not_abort_recovery() {
         shards: 1,
         clients: 1,
         pause_ms: 35,
-        value_bytes: 64,
+        key_bytes: 32,
         log_compact_at_bytes: 10_000_000,
         faults: vec![
             (24, Fault::HoldLeaderMessages),
