@@ -12,6 +12,9 @@ use crate::{ids::NodeId, node_health::Transfer};
 /// The time for which the preferred leader must lead, until the transfer counts as done.
 const LASTS_AFTER: Duration = Duration::from_secs(2);
 
+/// The time for which it must lead after repeated attempts, until the pauses begin anew.
+const FORGOTTEN_AFTER: Duration = Duration::from_mins(1);
+
 /// The time after which a transfer that has not lasted counts as failed.
 const FAILS_AFTER: Duration = Duration::from_secs(5);
 
@@ -72,9 +75,14 @@ impl Backoff {
             } else {
                 attempts.unled_at = now;
             }
-            !should_lead(attempts.to) || now >= attempts.unled_at + LASTS_AFTER
+            let proof = if attempts.is_forgiven() {
+                LASTS_AFTER
+            } else {
+                FORGOTTEN_AFTER
+            };
+            !should_lead(attempts.to) || now >= attempts.unled_at + proof
         });
-        let attempts = self.0?;
+        let attempts = self.0.filter(|it| now < it.unled_at + LASTS_AFTER)?;
         let has_failed = attempts.unled_at >= attempts.first_at + FAILS_AFTER;
         let pause = PAUSE_MAX.min(PAUSE_MIN + (attempts.last_at - attempts.first_at));
         Some(Transfer {
@@ -115,6 +123,20 @@ mod tests {
         assert_eq!(attempts(0)[..8], [0, 30, 90, 210, 450, 930, 1_530, 2_130]);
         assert_eq!(attempts(1)[..4], [0, 2, 34, 98]);
         assert_eq!(attempts(2)[..3], [0, 3, 6]);
+    }
+
+    #[test]
+    fn short_leadership_keeps_the_pause_of_earlier_failures() {
+        for (lasts, is_paused) in [(3, true), (59, true), (60, false)] {
+            let (mut backoff, start) = (Backoff::default(), Instant::now());
+            let at = |second| start + Duration::from_secs(second);
+            for second in [0, 30, 90] {
+                backoff.attempt(NodeId(3), at(second));
+            }
+            assert_eq!(backoff.observe(|_| true, FAR, at(90 + lasts)), None);
+            let transfer = backoff.observe(|_| true, None, at(91 + lasts));
+            assert_eq!(transfer.is_some_and(|it| it.is_paused), is_paused);
+        }
     }
 
     #[test]
