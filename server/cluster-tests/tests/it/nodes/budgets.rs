@@ -405,13 +405,20 @@ async fn logs_of_all_shards_share_one_amount_and_shrink_while_idle() {
     .await;
 }
 
+/// A probe that comes just as the headroom is used up ends a burst too. So the bursts begin at different times.
 #[tokio::test(start_paused = true)]
 async fn burst_of_writes_stays_below_the_ceiling_of_a_follower() {
+    for delay_ms in [2_000, 2_300, 2_600] {
+        check_burst_after(Duration::from_millis(delay_ms)).await;
+    }
+}
+
+async fn check_burst_after(delay: Duration) {
     const HEADROOM: u64 = 1 << 20;
     let (cluster, ceiling) = cluster_with_ceiling(1).await;
     assert!(!cluster.router(2).is_leader_of(SHARD));
     ceiling.record(ceiling.bytes() - HEADROOM);
-    sleep(Duration::from_secs(2)).await;
+    sleep(delay).await;
     let stored = || cluster.node(2).memory_report().used.stored;
     for number in 0..100 {
         let command = put(&number.to_string(), &large_text());
