@@ -88,6 +88,11 @@ impl Timelines {
         self.ended.is_empty()
     }
 
+    /// The last point of the oldest timeline that the map remembers.
+    pub(crate) fn first_end(&self) -> Option<TimelinePoint> {
+        self.ended.first().copied()
+    }
+
     /// Ends the present timeline in this `epoch` of the cluster, and begins `next`.
     pub(crate) fn begin(&mut self, epoch: Epoch, next: TimelineId) {
         let timeline = std::mem::replace(&mut self.present, next);

@@ -113,6 +113,12 @@ pub fn exit_error(
             "{name} has moved to another address with a copy of this data directory, so this one is outdated: \
              see `trandb cluster status`, and do not start it again. If the other one is lost, {start_empty}"
         ),
+        ExitReason::LostSplit => anyhow!(
+            "an earlier release has recovered the cluster without {name}, and may have undone a resharding that \
+             {name} has seen. This node's shards could destroy newer writes, so it must join without them: \
+             {start_empty}. If the cluster lacks a shard, first read \"Before version 13\" in the manual's page \
+             on compatibility"
+        ),
         ExitReason::ReplicaFailed(group) => anyhow!(
             "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
         ),

@@ -38,6 +38,30 @@ impl ClusterMap {
         self.timelines.history(epoch)
     }
 
+    /// The epoch of the members group after its last recovery before [version 13](CLUSTER_EPOCHS), if there was one.
+    /// Such a recovery has begun no timeline.
+    pub(crate) fn unrecorded_recovery(&self) -> Option<Epoch> {
+        let epoch = match self.timelines.first_end() {
+            None => self.members_group.epoch,
+            Some(end) if end.timeline == TimelineId::default() => {
+                Epoch(Epoch::FIRST.0 + (end.epoch.0 >> SHARD_RECOVERY_BITS))
+            }
+            Some(_) => return None,
+        };
+        (epoch > Epoch::FIRST).then_some(epoch)
+    }
+
+    /// Whether the children among `shards` are harmless, at a node that has missed an [unrecorded
+    /// recovery](Self::unrecorded_recovery). If no shard was recovered, no split was undone. Otherwise the map must
+    /// have recorded each child, in an epoch that outdates the replicas of a lost child.
+    pub(crate) fn accounts_for_children(&self, shards: impl Iterator<Item = ShardId>) -> bool {
+        let mut children = shards.filter(|shard| shard.0 >= self.plan.config.shards.get());
+        self.shards.iter().all(|it| it.survivor == NodeId::NONE)
+            || children.all(|child| {
+                child.0 < self.shard_count().get() && self.shard_epoch(child) > Epoch::FIRST
+            })
+    }
+
     /// Ends the present timeline, before the members group enters `members_epoch`.
     pub(super) fn begin_timeline(&mut self, members_epoch: Epoch, survivor: NodeId) {
         if self.protocol >= CLUSTER_EPOCHS {

@@ -38,6 +38,8 @@ pub enum ExitReason {
     Copy,
     /// The node has gone on at another address, from a copy of this directory.
     MovedOn,
+    /// It knows of a split that a recovery by a release before version 13 may have undone.
+    LostSplit,
     /// Most of its seeds belong to another cluster than its data directory.
     OtherCluster {
         /// The cluster of the directory.
@@ -95,6 +97,11 @@ impl Lifecycle {
     /// Asks the process to exit.
     pub(crate) fn request_exit(&self, reason: ExitReason) {
         self.exit_reason.send_replace(Some(reason));
+    }
+
+    /// Whether the process was asked to exit.
+    pub(crate) fn must_exit(&self) -> bool {
+        self.exit_reason.borrow().is_some()
     }
 
     /// Waits until the node must exit.

@@ -21,7 +21,7 @@ use super::{
     lifecycle::Lifecycle,
     membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
     reconciler::Reconciler,
-    recovery::{AutomaticRecovery, EpochFollower, check_stored_children},
+    recovery::{AutomaticRecovery, EpochFollower, Quarantine, accept_map},
     replicas::{
         catch_up::CatchUp,
         consistency::ConsistencyCheck,
@@ -118,8 +118,10 @@ impl MemberBuilder {
                 .unwrap_or_default(),
         });
         let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
-        if let Some(map) = &self.newest_map {
-            groups.adopt_map(map.clone());
+        if let Some(map) = &self.newest_map
+            && let Err(reason) = accept_map(&groups, map.clone())
+        {
+            self.lifecycle.request_exit(reason);
         }
         // The cluster's time stands still while all nodes are down.
         for replica in groups.replicas() {
@@ -269,11 +271,14 @@ impl MemberBuilder {
         &self,
         factory: &ReplicaFactory,
         node: NodeId,
-        mut stored: StoredGroups,
+        stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
-        if let Some(newest) = &self.newest_map {
-            check_stored_children(&mut stored, newest, factory).await;
+        // The filter comes first: a replica may call its peers as soon as it starts.
+        let quarantine = Arc::new(Quarantine::default());
+        if let Some(map) = stored.logged_map() {
+            quarantine.follow(node, &map);
         }
+        self.peers.set_filter(Arc::<Quarantine>::clone(&quarantine));
         let plan = &factory.plan;
         let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);
         let voters: BTreeMap<NodeId, String> = plan
@@ -320,6 +325,7 @@ impl MemberBuilder {
             members_group,
             shards,
             Arc::clone(&factory.layout),
+            quarantine,
         ))
     }
 

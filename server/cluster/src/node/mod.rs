@@ -215,8 +215,8 @@ impl Node {
             ),
             _ => Vec::new(),
         };
-        if let Some(groups) = &groups {
-            identity.advance_history(groups.history());
+        if let Some(map) = groups.as_ref().and_then(StoredGroups::logged_map) {
+            identity.advance_history(map.history());
         }
         let mut bootstrapper = Bootstrapper::new(
             IncarnationId((config.random)()),
@@ -319,6 +319,9 @@ impl Node {
         // No other task sets these.
         let _ = self.member.set(member);
         let _ = identity.assign(MemberId { cluster, node });
+        if self.lifecycle.must_exit() {
+            return;
+        }
         tracing::info!(name, %cluster, "this node is a member of the cluster");
         self.lifecycle.enter(Phase::Member);
     }

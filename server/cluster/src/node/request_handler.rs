@@ -19,7 +19,7 @@ use super::{
         relocation::accept_address,
     },
     peer_request::{ForwardedRequest, PeerRequest, TracedResult},
-    recovery::{begin_members_epoch, replica_summaries},
+    recovery::{begin_members_epoch, may_serve, replica_summaries},
     replicas::{
         consistency::fingerprints, creation::find_or_create_replica, retirement::check_membership,
         slot::Lookup,
@@ -36,6 +36,7 @@ use crate::{
     codec::{decode, encode},
     group::{Group as _, Restart, target_created},
     ids::{Epoch, GroupId, NodeId},
+    peer::PeerFilter as _,
     transport::{Handler, Refusal, Request},
 };
 
@@ -55,6 +56,17 @@ impl Handler for RequestHandler {
             return self.bootstrap.handle(groups, from, &request.body).await;
         }
         let member = member.ok_or(Refusal::UnknownGroup)?;
+        if !member.groups.quarantine.has_admitted(from)
+            && !Box::pin(may_serve(
+                &member.groups,
+                &member.admin.peers,
+                from,
+                &request,
+            ))
+            .await
+        {
+            return Err(Refusal::UnknownGroup);
+        }
         if request.group == GroupId::NODE {
             return handle_peer_request(
                 member,

@@ -80,7 +80,7 @@ impl Node {
         let (groups, map) = (&member.groups, self.map().expect("a member"));
         let restart = Restart::in_epoch(map.members_placement().epoch.next());
         assert!(begin_members_epoch(groups, restart).await);
-        for shard in map.layout().shards() {
+        for shard in map.placed_shards() {
             let (epoch, survivor) = (map.shard_epoch(shard).next(), groups.node);
             let command = AdminCommand::RecoverShard {
                 shard,

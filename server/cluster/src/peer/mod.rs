@@ -55,7 +55,10 @@ mod outbox;
 mod peers;
 mod stream;
 
-pub(crate) use self::address_book::{AddressBook, Listing};
+pub(crate) use self::{
+    address_book::{AddressBook, Listing},
+    peers::PeerFilter,
+};
 pub use self::{
     handshake::{Identity, MemberId},
     listener::Listener,

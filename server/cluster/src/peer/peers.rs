@@ -2,10 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    fmt::Debug,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -18,10 +20,20 @@ use super::{
     network::{DynNetwork, Network},
 };
 use crate::{
+    ids::NodeId,
     limits::PEERS_MAX,
     timeline::TimelineId,
     transport::{Address, Request, Transport, TransportError},
 };
+
+/// Decides which nodes may be called.
+pub(crate) trait PeerFilter: Debug + Send + Sync {
+    /// Whether `node` may be called without an examination.
+    fn has_admitted(&self, node: NodeId) -> bool;
+
+    /// Finds out whether the node `to` may be called. Returns `None` if it does not answer.
+    fn examine<'a>(&'a self, peers: &'a Peers, to: &'a Address) -> BoxFuture<'a, Option<bool>>;
+}
 
 /// Calls other nodes. Opens a connection to a node at the first call and closes it when it has been
 /// idle for a while.
@@ -33,6 +45,7 @@ pub struct Peers {
     network: Arc<dyn DynNetwork>,
     identity: Identity,
     addresses: Arc<AddressBook>,
+    filter: OnceLock<Arc<dyn PeerFilter>>,
     links: Mutex<Links>,
 }
 
@@ -55,6 +68,7 @@ impl Peers {
             network: Arc::new(network),
             identity,
             addresses: Arc::default(),
+            filter: OnceLock::new(),
             links: Mutex::default(),
         }
     }
@@ -69,7 +83,41 @@ impl Peers {
         &self.addresses
     }
 
-    /// Like [`call`](Transport::call), to exactly this address, bypassing the address book.
+    /// Sets the filter of all later calls. Only the first filter counts.
+    pub(crate) fn set_filter(&self, filter: Arc<dyn PeerFilter>) {
+        let _ = self.filter.set(filter);
+    }
+
+    /// Fails unless the filter admits the node `to` before `deadline`.
+    pub(crate) async fn admit(
+        &self,
+        to: &Address,
+        deadline: Instant,
+    ) -> Result<(), TransportError> {
+        let Some(filter) = self.filter.get().filter(|it| !it.has_admitted(to.node)) else {
+            return Ok(());
+        };
+        let cause = match timeout_at(deadline, filter.examine(self, to)).await {
+            Ok(Some(true)) => return Ok(()),
+            Ok(Some(false)) => "it is kept out of the cluster",
+            Ok(None) => "it does not answer",
+            Err(_) => return Err(TransportError::TimedOut { sent: false }),
+        };
+        Err(TransportError::Unreachable(cause.to_owned()))
+    }
+
+    /// Like [`call`](Transport::call), bypassing the filter.
+    pub(crate) async fn call_unfiltered(
+        &self,
+        to: &Address,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Bytes, TransportError> {
+        self.call_at(&*self.addresses.route(to)?, request, deadline)
+            .await
+    }
+
+    /// Like [`call`](Transport::call), to exactly this address, bypassing the address book and the filter.
     pub(crate) async fn call_at(
         &self,
         to: &Address,
@@ -90,6 +138,7 @@ impl Peers {
         deadline: Instant,
         limit: Instant,
     ) -> Result<Bytes, TransportError> {
+        self.admit(to, deadline).await?;
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
         call.response(deadline, limit).await
     }
@@ -192,6 +241,7 @@ impl Transport for Peers {
         request: Request,
         deadline: Instant,
     ) -> Result<Bytes, TransportError> {
+        self.admit(to, deadline).await?;
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
         call.response(deadline, deadline).await
     }

@@ -19,13 +19,13 @@ use super::{
 };
 
 const KEYS: usize = 20;
-const SURVIVOR: usize = 2;
-const DEAD: [usize; 2] = [0, 1];
-const ALL: [usize; 3] = [0, 1, 2];
+pub(super) const SURVIVOR: usize = 2;
+pub(super) const DEAD: [usize; 2] = [0, 1];
+pub(super) const ALL: [usize; 3] = [0, 1, 2];
 
 /// The version of the cluster before a recovery, and the release that recovers it.
 #[derive(Clone, Copy, PartialEq)]
-enum Recovery {
+pub(super) enum Recovery {
     /// Version 13.
     Current,
     /// Version 12, which all nodes hold.
@@ -34,24 +34,21 @@ enum Recovery {
     ByEarlierRelease,
 }
 
-const RECOVERIES: [Recovery; 3] = [
-    Recovery::Current,
-    Recovery::OfHeldVersion,
-    Recovery::ByEarlierRelease,
-];
+/// The recoveries by the current release. `quarantine.rs` tests the return after the other kind.
+const RECOVERIES: [Recovery; 2] = [Recovery::Current, Recovery::OfHeldVersion];
 
 fn names() -> impl Iterator<Item = String> {
     (0..KEYS).map(|number| format!("t/{number}/k"))
 }
 
-async fn fill(cluster: &Cluster, at: usize, text: &str) {
+pub(super) async fn fill(cluster: &Cluster, at: usize, text: &str) {
     let database = cluster.database(at).await;
     for name in names() {
         put_key(&database, &name, text).await;
     }
 }
 
-async fn assert_filled(cluster: &Cluster, nodes: &[usize], text: &str) {
+pub(super) async fn assert_filled(cluster: &Cluster, nodes: &[usize], text: &str) {
     for at in nodes {
         let database = cluster.database(*at).await;
         for name in names() {
@@ -65,7 +62,7 @@ async fn assert_filled(cluster: &Cluster, nodes: &[usize], text: &str) {
 }
 
 /// Splits the shard into four, by patterns, while the survivor is down.
-async fn missed_resharding(recovery: Recovery) -> Cluster {
+pub(super) async fn missed_resharding(recovery: Recovery) -> Cluster {
     let version = if recovery == Recovery::Current {
         CLUSTER_EPOCHS
     } else {
@@ -85,7 +82,7 @@ async fn missed_resharding(recovery: Recovery) -> Cluster {
 }
 
 /// Recovers the survivor, which has one shard, and writes all keys.
-async fn recover_survivor(cluster: &mut Cluster, recovery: Recovery) {
+pub(super) async fn recover_survivor(cluster: &mut Cluster, recovery: Recovery) {
     cluster.join(SURVIVOR).await;
     if recovery == Recovery::ByEarlierRelease {
         sleep(Duration::from_secs(2)).await;
@@ -96,7 +93,7 @@ async fn recover_survivor(cluster: &mut Cluster, recovery: Recovery) {
     fill(cluster, SURVIVOR, "new").await;
 }
 
-async fn recovered_without_the_splits(recovery: Recovery) -> Cluster {
+pub(super) async fn recovered_without_the_splits(recovery: Recovery) -> Cluster {
     let mut cluster = missed_resharding(recovery).await;
     cluster.crash(&DEAD);
     recover_survivor(&mut cluster, recovery).await;
@@ -143,7 +140,7 @@ async fn dead_nodes_bring_back_no_split() {
 
 #[tokio::test(start_paused = true)]
 async fn running_nodes_forget_their_splits_when_the_network_is_back() {
-    for recovery in [Recovery::Current, Recovery::OfHeldVersion] {
+    for recovery in RECOVERIES {
         let mut cluster = missed_resharding(recovery).await;
         cluster.network.isolate(&[SURVIVOR]);
         recover_survivor(&mut cluster, recovery).await;
@@ -155,7 +152,7 @@ async fn running_nodes_forget_their_splits_when_the_network_is_back() {
 /// The dead nodes cannot ask the leader of the later child, and their replicas of the lost child have a majority.
 #[tokio::test(start_paused = true)]
 async fn nodes_that_start_behind_a_broken_link_bring_back_no_child() {
-    for recovery in [Recovery::Current, Recovery::OfHeldVersion] {
+    for recovery in RECOVERIES {
         let mut cluster = recovered_without_the_splits(recovery).await;
         assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
         cluster.await_shards(&[SURVIVOR], 2).await;
@@ -282,6 +279,7 @@ async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
     sleep(Duration::from_secs(4)).await;
     assert_eq!(cluster.reshard(others[0], 4).await, Ok(()));
     cluster.await_shards(&others, 4).await;
+    fill(&cluster, others[0], "kept").await;
     let recovered = cluster.recover(survivor, &others).await;
     assert_eq!(
         recovered,
@@ -290,18 +288,15 @@ async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
     let database = cluster.database(survivor).await;
     let written = join_all(names().map(async |name| {
         let put = database.put(key(&name), value("new"), Condition::default());
-        put.await.is_ok().then_some(name)
+        put.await.is_ok()
     }))
     .await;
+    assert!(!written.contains(&true));
 
     cluster.network.heal();
     cluster.await_shards(&[survivor], 4).await;
     cluster.settle().await;
-    for name in written.into_iter().flatten() {
-        let found = database.get(&key(&name)).await;
-        let found = found.map(|found| Some(found?.value));
-        assert_eq!(found, Ok(Some(value("new"))), "{name}");
-    }
+    assert_filled(&cluster, &[survivor], "kept").await;
 }
 
 /// Until then, a shard may still prove a split that takes half of the keys of another shard.

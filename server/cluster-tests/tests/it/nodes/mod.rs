@@ -20,6 +20,7 @@ mod members;
 mod moves;
 mod network;
 mod partitions;
+mod quarantine;
 mod range_deletions;
 mod recovery;
 mod resharding;

@@ -16,7 +16,6 @@ use crate::{
     ids::GroupId,
     limits::SHARDS_MAX,
     node::{config::Config, replicas::replica::Replica},
-    timeline::History,
 };
 
 /// The reason why a node cannot use its data directory.
@@ -210,16 +209,14 @@ impl StoredGroups {
         )
     }
 
-    /// The recoveries in the stored map and in its log. The disk does not tell whether the last entries are committed.
-    pub(in crate::node) fn history(&self) -> History {
-        let Some(replica) = &self.members_group.replica else {
-            return History::default();
-        };
+    /// The stored map with all changes in its log. The disk does not tell whether the last entries are committed.
+    pub(in crate::node) fn logged_map(&self) -> Option<ClusterMap> {
+        let replica = self.members_group.replica.as_ref()?;
         let mut map = replica.read_with(Clone::clone);
         for command in replica.unapplied_commands() {
             let _ = map.apply(&command);
         }
-        map.history()
+        Some(map)
     }
 
     /// Continues the streams of all groups that the cluster may come to have, in the order of their ids.

@@ -35,6 +35,7 @@ use crate::{
             eviction::{fetch_newest_map, suggests_eviction},
             upgrade,
         },
+        recovery::accept_map,
         replicas::{groups::Groups, retirement},
     },
     node_health::{DiskCondition, HealthReport, NodeHealth},
@@ -119,7 +120,10 @@ impl Prober {
             let (to, response) = match self.groups.addresses.locate(&to) {
                 Some(to) => {
                     let response = self.client.send(&to.addr, &request).await;
-                    (to, response)
+                    // A node in quarantine counts as silent.
+                    let is_kept_out =
+                        response.is_some() && self.groups.quarantine.holds(&self.peers, &to).await;
+                    (to, response.filter(|_| !is_kept_out))
                 }
                 None => (to, None),
             };
@@ -205,8 +209,10 @@ impl Prober {
         };
         let informants = probes.into_iter().filter(has_news);
         let informants: Vec<_> = informants.map(|probe| probe.to.addr).collect();
-        if let Some(map) = fetch_newest_map(&self.client, &self.peers, informants).await {
-            self.groups.adopt_map(map);
+        if let Some(map) = fetch_newest_map(&self.client, &self.peers, informants).await
+            && let Err(reason) = accept_map(&self.groups, map)
+        {
+            self.lifecycle.request_exit(reason);
         }
     }
 
@@ -276,6 +282,9 @@ impl Prober {
         self.peer_health
             .send_modify(|health| health.record_round(now, &probed, suspects, reports));
         let health = self.peer_health.borrow();
+        let quarantine = &self.groups.quarantine;
+        self.groups
+            .map(|map| quarantine.record_reports(self.me.node, map, &health.reports));
         for (shard, slot) in self.groups.shards() {
             let leader = health.leader(shard).map(|leader| leader.node);
             if let Some(probe) = answered().find(|probe| Some(probe.to.node) == leader) {

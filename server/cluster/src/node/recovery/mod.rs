@@ -42,7 +42,7 @@
 //!
 //! The recovery is refused while such a node answers, since that node may have its data only in memory. The operator can
 //! send the command to that node instead. Its requests restart the groups at the old version, as do automatic recoveries.
-//! [`stored_children`] deals with the leftovers.
+//! The [`quarantine`] protects such a cluster from its dead nodes.
 //!
 //! # Data loss
 //!
@@ -70,8 +70,8 @@
 mod automatic;
 mod epochs;
 mod manual;
+mod quarantine;
 mod quorum_loss;
-mod stored_children;
 mod summaries;
 
 pub use manual::RecoveredGroup;
@@ -79,7 +79,7 @@ pub use manual::RecoveredGroup;
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
-pub(super) use stored_children::check_stored_children;
+pub(super) use quarantine::{Quarantine, accept_map, may_serve};
 pub(super) use summaries::{
     has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
 };

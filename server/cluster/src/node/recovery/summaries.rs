@@ -13,11 +13,11 @@ use crate::{
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        peer_request::{self, PeerRequest},
+        peer_request::PeerRequest,
         replicas::{groups::Groups, replica::Replica},
     },
     peer::Peers,
-    transport::{Address, Refusal, Transport as _, TransportError},
+    transport::{Address, Refusal, TransportError},
 };
 
 impl ReplicaSummary {
@@ -88,27 +88,33 @@ fn begins_copy(step: &SplitCommand) -> bool {
     }
 }
 
-/// Collects the summaries of all nodes that answer, this node included.
+/// Collects the summaries of all nodes that answer, this node included. Leaves out the nodes in quarantine.
 pub(super) async fn collect_summaries(
     groups: &Groups,
     peers: &Peers,
 ) -> BTreeMap<NodeId, Vec<ReplicaSummary>> {
     let others = groups.other_holders();
-    let answers = others
-        .iter()
-        .map(async |to| Some((to.node, ask(peers, to).await?)));
+    let answers = others.iter().map(async |to| {
+        let summaries = fetch_summaries(peers, to).await?;
+        peers
+            .admit(to, Instant::now() + PEER_REQUEST_TIMEOUT)
+            .await
+            .ok()?;
+        Some((to.node, summaries))
+    });
     let mut summaries: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().collect();
     summaries.insert(groups.node, replica_summaries(groups));
     summaries
 }
 
 /// Fetches the summaries of one node. A release before version 13 refuses the first request, and gets the older one.
-async fn ask(peers: &Peers, to: &Address) -> Option<Vec<ReplicaSummary>> {
+pub(super) async fn fetch_summaries(peers: &Peers, to: &Address) -> Option<Vec<ReplicaSummary>> {
     let deadline = || Instant::now() + PEER_REQUEST_TIMEOUT;
     let request = PeerRequest::ReplicaSummariesWithCopies.to_request();
-    let pairs: Vec<_> = match peers.call(to, request, deadline()).await {
+    let pairs: Vec<_> = match peers.call_unfiltered(to, request, deadline()).await {
         Err(TransportError::Refused(Refusal::Malformed)) => {
-            return peer_request::send(peers, to, &PeerRequest::ReplicaSummaries, deadline()).await;
+            let request = PeerRequest::ReplicaSummaries.to_request();
+            return decode(&peers.call_unfiltered(to, request, deadline()).await.ok()?);
         }
         response => decode(&response.ok()?)?,
     };

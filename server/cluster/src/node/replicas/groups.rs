@@ -18,7 +18,10 @@ use crate::{
     group::{Group as _, ProposeError, RaftGroup, Restart},
     ids::NodeId,
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
-    node::{lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name},
+    node::{
+        lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name,
+        recovery::Quarantine,
+    },
     peer::{AddressBook, Identity, Listing, Peers},
     transport::Address,
 };
@@ -40,6 +43,7 @@ pub(crate) struct Groups {
     /// The restart of the members group that this node is asked for.
     pub(crate) requested_restart: watch::Sender<Option<Restart>>,
     pub(crate) layout: Arc<KnownLayout>,
+    pub(crate) quarantine: Arc<Quarantine>,
     /// A slot for each shard that the cluster may come to have.
     shards: Box<[ReplicaSlot<Replica>]>,
     /// The number of slots in use: those of the map's groups, and those that the disk had.
@@ -62,6 +66,7 @@ impl Groups {
         members_group: RaftGroup<ClusterMap>,
         mut shards: Vec<ReplicaSlot<Replica>>,
         layout: Arc<KnownLayout>,
+        quarantine: Arc<Quarantine>,
     ) -> Self {
         let slot_count = AtomicUsize::new(shards.len());
         shards.resize_with(SHARDS_MAX.into(), ReplicaSlot::empty);
@@ -72,6 +77,7 @@ impl Groups {
             identity: peers.identity().clone(),
             requested_restart: watch::Sender::default(),
             layout,
+            quarantine,
             slot_count,
             members_group: ReplicaSlot::with(members_group),
             shards: shards.into(),
@@ -164,6 +170,7 @@ impl Groups {
     /// A recovery takes effect at this node here: the replicas and the splits of earlier epochs cease to count.
     pub(crate) fn follow_map(&self) {
         self.map(|map| {
+            self.quarantine.follow(self.node, map);
             let listed = map.addresses().map(|Address { node, addr }| {
                 let name = node_name(map, node);
                 (node, Listing { name, addr })
