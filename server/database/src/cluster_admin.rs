@@ -145,8 +145,8 @@ pub enum AdminError {
     /// No node that answers has any data of these shards, and the operator has not accepted that.
     #[error(
         "no node that answers has any data of shard {shards}: start a node that has it, or accept the loss of \
-         all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). No other \
-         group needs recovery now",
+         all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). Other \
+         groups may wait for this decision",
         shards = listed(.0)
     )]
     WouldStartEmpty(Vec<ShardId>),

@@ -180,7 +180,7 @@ fn parse_count<T: FromStr + Ord + Display + Copy>(
         new epoch. Data that only the dead members had is lost. Name only members that never come back: a \
         living one may continue the old group. Groups that have a leader or can elect one stay unchanged, so \
         the request may be repeated. A shard without any replica is not recovered unless `allow_empty` names \
-        it: the response is then `cluster_conflict`, after the other groups are recovered.",
+        it: the response is then `cluster_conflict`, and the other groups may wait for that shard.",
     request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member that was not \

@@ -196,6 +196,14 @@ impl Simulation<'_> {
         while self.now() < deadline {
             self.advance()?;
             if let Ok(result) = result.try_recv() {
+                // A recovered map disowns the nodes that it has missed, and they may have the shard.
+                let after = self.cluster.lock().node(host).and_then(Node::map);
+                if let Err(AdminError::WouldStartEmpty(shards)) = &result
+                    && shards.iter().any(|it| it.0 < map.layout().founding().get())
+                    && after.is_some_and(|after| after.revision().0 > map.revision().0)
+                {
+                    return Err("a refused recovery has restarted the members group".to_owned());
+                }
                 return Ok(result);
             }
         }

@@ -73,13 +73,19 @@ impl Node {
         }
     }
 
+    /// Recovers only the members group, like a command that is interrupted. That group must have no active leader.
+    pub async fn recover_members_group(&self) {
+        let groups = &self.member.get().expect("a member").groups;
+        let restart = Restart::in_epoch(groups.members_group().epoch().next());
+        assert!(begin_members_epoch(groups, restart).await);
+    }
+
     /// Recovers all groups from this node's replicas, with the orders of a release before version 13. The members group
     /// must have no active leader.
     pub async fn recover_like_earlier_release(&self) {
         let member = self.member.get().expect("a member");
         let (groups, map) = (&member.groups, self.map().expect("a member"));
-        let restart = Restart::in_epoch(map.members_placement().epoch.next());
-        assert!(begin_members_epoch(groups, restart).await);
+        self.recover_members_group().await;
         for shard in map.placed_shards() {
             let (epoch, survivor) = (map.shard_epoch(shard).next(), groups.node);
             let command = AdminCommand::RecoverShard {

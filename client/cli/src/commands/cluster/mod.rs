@@ -61,8 +61,8 @@ pub(crate) struct LeaderZone {
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Names of the dead members that were not started again. If an earlier attempt asked for node numbers, give those
-    /// numbers
+    /// Names of the dead members whose names no new member has taken. If an earlier attempt asked for node numbers, give
+    /// those numbers
     #[arg(value_name = "DEAD")]
     dead: Vec<String>,
 

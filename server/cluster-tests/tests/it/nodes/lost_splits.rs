@@ -1,6 +1,6 @@
 //! Recoveries from a survivor that has missed a resharding, and the return of the nodes that have seen it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::{join, join_all};
 use tokio::time::sleep;
@@ -246,7 +246,7 @@ async fn lost_child_never_survives_a_later_recovery() {
     );
 }
 
-/// The recovery restarts the map, and stops because the survivor has no replica of the parent.
+/// The recovery restarts the map, and is interrupted. The survivor has no replica of the parent.
 #[tokio::test(start_paused = true)]
 async fn split_resumes_by_itself_when_its_nodes_are_back() {
     let cluster = Cluster::new(4).run().await;
@@ -258,8 +258,7 @@ async fn split_resumes_by_itself_when_its_nodes_are_back() {
     assert_eq!(cluster.reshard(holders[0], 4).await, Ok(()));
     cluster.await_shards(&holders, 4).await;
     fill(&cluster, holders[0], "kept").await;
-    let recovered = cluster.recover(survivor, &holders).await;
-    assert_eq!(recovered, Err(AdminError::WouldStartEmpty(vec![SHARD])));
+    cluster.node(survivor).recover_members_group().await;
     cluster.network.heal();
     cluster.await_shards(&[survivor], 4).await;
     cluster.settle().await;
@@ -280,6 +279,7 @@ async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
     assert_eq!(cluster.reshard(others[0], 4).await, Ok(()));
     cluster.await_shards(&others, 4).await;
     fill(&cluster, others[0], "kept").await;
+    cluster.node(survivor).recover_members_group().await;
     let recovered = cluster.recover(survivor, &others).await;
     assert_eq!(
         recovered,
@@ -297,6 +297,36 @@ async fn returning_shard_takes_no_writes_from_a_recovered_parent() {
     cluster.await_shards(&[survivor], 4).await;
     cluster.settle().await;
     assert_filled(&cluster, &[survivor], "kept").await;
+}
+
+/// One node misses a resharding, and returns when two or three others have died.
+#[tokio::test(start_paused = true)]
+async fn recovery_that_lacks_a_child_changes_no_group() {
+    let mut sizes_of_refusals = BTreeSet::new();
+    for dead in [
+        &[0, 1][..],
+        &[0, 3],
+        &[1, 4],
+        &[3, 4],
+        &[0, 1, 3],
+        &[0, 3, 4],
+    ] {
+        let mut cluster = Cluster::new(5).on_disks(Fsync::Always).run().await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.crash(&[SURVIVOR]);
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.reshard(0, 8).await, Ok(()));
+        cluster.await_shards(&[0, 1, 3, 4], 8).await;
+        cluster.crash(dead);
+        cluster.join(SURVIVOR).await;
+        sleep(Duration::from_secs(3)).await;
+        if let Err(AdminError::WouldStartEmpty(_)) = cluster.recover(SURVIVOR, dead).await {
+            let map = cluster.node(SURVIVOR).map().expect("a member");
+            assert_eq!(map.cluster_epoch(), Epoch::FIRST, "without {dead:?}");
+            sizes_of_refusals.insert(dead.len());
+        }
+    }
+    assert_eq!(sizes_of_refusals, [2, 3].into());
 }
 
 /// Until then, a shard may still prove a split that takes half of the keys of another shard.

@@ -260,3 +260,17 @@ async fn outdated_survivor_defers_to_a_member_that_it_has_missed() {
     cluster.recover(new, &[0, 1]).await.expect("recovered");
     assert_eq!(cluster.read(new, "k").await.value, value("new"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_node_gets_the_shard_of_a_dead_node_that_had_stopped_as_planned() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.stop(2).await;
+    cluster.stop(1).await;
+    cluster.recover(0, &[1, 2]).await.expect("recovered");
+    let new = cluster.add();
+    cluster.join(new).await;
+    within(10, "the new node gets the shard", || {
+        cluster.node(new).should_hold(SHARD)
+    })
+    .await;
+}

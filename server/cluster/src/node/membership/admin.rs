@@ -324,6 +324,9 @@ impl Admin {
             AdminCommand::RecordShardsIn(epoch, count, patterns) => {
                 self.record_shards(*epoch, *count, patterns).await
             }
+            &AdminCommand::DeclareDead(node) => {
+                change_map(groups, MapCommand::SetLiveness { node, dead: true }).await
+            }
             AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
             AdminCommand::RecoverShard {
                 shard,

@@ -47,6 +47,8 @@ pub(crate) enum AdminCommand {
     /// Raises the protocol for a recovery, whatever the members offer. Each member must be among these nodes, which
     /// speak the version or are dead.
     RaiseProtocol(ProtocolVersion, BTreeSet<NodeId>),
+    /// Marks a member as dead, which an operator has named in a recovery. Needs version 13.
+    DeclareDead(NodeId),
 }
 
 /// The response to an [`AdminCommand`].

@@ -18,7 +18,7 @@ use super::{
     summaries::{collect_summaries, is_outdated, summaries_of_group},
 };
 use crate::{
-    cluster_map::{ClusterMap, Placement},
+    cluster_map::{ClusterMap, MemberState, Placement},
     group::{Group as _, Restart},
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
@@ -105,6 +105,7 @@ pub(in crate::node) async fn recover(
         sleep(POLL_INTERVAL).await;
     }
     recovery.recover_inherited_children().await?;
+    recovery.release_shards_of_stopped_members().await;
     Ok(recovery.recovered)
 }
 
@@ -135,9 +136,9 @@ struct ManualRecovery<'a> {
 impl ManualRecovery<'_> {
     async fn recover_members_group(
         &mut self,
-        summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+        of_all_groups: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
     ) -> Result<(), AdminError> {
-        let summaries = summaries_of_group(summaries, GroupId::MEMBERS);
+        let summaries = summaries_of_group(of_all_groups, GroupId::MEMBERS);
         let placement = self.groups.map(|map| Placement {
             // The map never orders a survivor to begin an epoch of this group, so there is no survivor to wait for.
             survivor: NodeId::NONE,
@@ -153,6 +154,7 @@ impl ManualRecovery<'_> {
         self.check_all_accounted(&survivors, &summaries)?;
         self.check_releases(&summaries)?;
         let epoch = next_epoch(&survivors, &placement);
+        self.check_missing_shards(of_all_groups, epoch)?;
         if !self.begin_members_epoch_at(survivor, epoch).await {
             return Err(AdminError::Unknown);
         }
@@ -232,7 +234,7 @@ impl ManualRecovery<'_> {
         if is_outdated(self.groups, &summaries) {
             return Err(AdminError::Unknown);
         }
-        self.check_no_shard_hides_splits(&summaries)?;
+        self.check_missing_shards(&summaries, self.groups.members_group().epoch())?;
         let mut empty = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
@@ -248,11 +250,16 @@ impl ManualRecovery<'_> {
         }
     }
 
-    /// Fails if the map was recovered, and a shard has no replica that answers. That shard may prove splits when its
-    /// nodes return. A parent that was recovered without its own split would then lose the writes to half of its keys.
-    fn check_no_shard_hides_splits(
+    /// Fails if a shard has no replica that answers, and the recovery of another group could then destroy keys:
+    ///
+    /// - A recovered map disowns the members that it has missed, which may hold that shard.
+    /// - Under a recovered map, the shard may prove splits when its nodes return. A parent that was recovered without
+    ///   its own split would then lose the writes to half of its keys.
+    /// - A replica from before a split may have the last copy of a child's keys, and deletes them once it is recovered.
+    fn check_missing_shards(
         &self,
         summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+        members_epoch: Epoch,
     ) -> Result<(), AdminError> {
         let map = self.groups.map(Clone::clone);
         let mut missing = Vec::new();
@@ -266,7 +273,8 @@ impl ManualRecovery<'_> {
                 missing.push(shard);
             }
         }
-        if missing.is_empty() || self.groups.members_group().epoch() == Epoch::FIRST {
+        let is_child = |shard: &ShardId| shard.0 >= map.layout().founding().get();
+        if missing.is_empty() || (members_epoch == Epoch::FIRST && !missing.iter().any(is_child)) {
             return Ok(());
         }
         Err(AdminError::WouldStartEmpty(missing))
@@ -319,6 +327,25 @@ impl ManualRecovery<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Marks the named members as dead if they have stopped as planned. Such a member would keep its shards for ever.
+    async fn release_shards_of_stopped_members(&self) {
+        for &node in &self.dead {
+            let has_left = |map: &ClusterMap| {
+                map.protocol() >= CLUSTER_EPOCHS
+                    && map
+                        .member(node)
+                        .is_some_and(|it| it.state == MemberState::Left)
+            };
+            let command = AdminCommand::DeclareDead(node);
+            if self.groups.map(has_left)
+                && let Err(error) = self.admin.run_at_leader(&command, self.deadline).await
+            {
+                let member = self.member_name(node);
+                tracing::warn!(member, %error, "a dead member keeps its shards: remove it");
+            }
+        }
     }
 
     /// Lets the members group raise the protocol to version 13, unless it has that version.
