@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A handle of shared state. Its lock is never contended, since everything runs in one thread; the
 /// simulation determines the order of accesses.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct SharedState<T>(Arc<Mutex<T>>);
 
 impl<T> SharedState<T> {

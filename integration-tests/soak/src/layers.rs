@@ -254,7 +254,7 @@ fn simulation() -> ScenarioLayer {
         workers: workers(),
         draw: |workload, seed| Scenario::for_workload(workload, seed),
         run: run_simulated,
-        test: |workload| format!("seeds::{}", workload.name.replace('-', "_")),
+        test: |workload, _| format!("seeds::{}", workload.name.replace('-', "_")),
         is_deterministic: true,
     }
 }
@@ -262,8 +262,17 @@ fn simulation() -> ScenarioLayer {
 fn programs() -> ScenarioLayer {
     ScenarioLayer {
         name: "programs",
-        draw: |_, seed| programs::on_single_server(programs::scenario(seed)),
-        test: |_| "programs::random_programs".to_owned(),
+        draw: |_, seed| {
+            if seed.0.is_multiple_of(2) {
+                programs::race_on_single_server(seed)
+            } else {
+                programs::on_single_server(programs::scenario(seed))
+            }
+        },
+        test: |_, seed| match seed.0 % 2 {
+            0 => "programs::races".to_owned(),
+            _ => "programs::random_programs".to_owned(),
+        },
         ..simulation()
     }
 }
@@ -275,7 +284,7 @@ fn sockets() -> ScenarioLayer {
         // The replayed test draws the workload from the seed as well.
         draw: |_, seed| shorten_times(Scenario::draw(seed)),
         run: run_over_sockets,
-        test: |_| "sockets::histories_over_sockets_are_legal".to_owned(),
+        test: |_, _| "sockets::histories_over_sockets_are_legal".to_owned(),
         is_deterministic: false,
     }
 }

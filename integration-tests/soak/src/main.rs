@@ -271,7 +271,7 @@ mod tests {
             workers: 2,
             draw: |_, seed| Scenario::for_workload(workloads::by_name("registers"), seed),
             run,
-            test: |_| "seeds::registers".to_owned(),
+            test: |_, _| "seeds::registers".to_owned(),
             is_deterministic: true,
         };
         Report {

@@ -49,7 +49,7 @@ pub(crate) struct ScenarioLayer {
     pub(crate) draw: fn(&Workload, Seed) -> Scenario,
     pub(crate) run: fn(&Scenario) -> Run,
     /// Returns the name of the test that replays a seed.
-    pub(crate) test: fn(&Workload) -> String,
+    pub(crate) test: fn(&Workload, Seed) -> String,
     /// Whether a scenario always gives the same run, so that it can be shrunk.
     pub(crate) is_deterministic: bool,
 }
@@ -198,7 +198,7 @@ impl ScenarioJob {
         folder: &std::path::Path,
     ) -> Message {
         let Self { layer, seed, .. } = *self;
-        let test = (layer.test)(self.workload);
+        let test = (layer.test)(self.workload, seed);
         let begins = Message::Started {
             worker,
             test: test.clone(),

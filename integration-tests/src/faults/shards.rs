@@ -23,15 +23,17 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
-use trandb_common::Key;
+use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{
     Shards,
     hook::{Hook, Hooked},
     shards::ShardError,
+    task,
 };
 use trandb_engine::{
     AttemptId, Command, Query, QueryReply, ReadReply, Reply, ResolveScope, ShardId, ViewStep,
 };
+use trandb_simulation::SharedState;
 
 use super::{Swarm, outage::Outage};
 use crate::{counts::Tally, trace::Trace};
@@ -45,9 +47,15 @@ pub struct ShardFaults {
     pub pause_percent: u8,
     /// Longest delay in milliseconds. With 0 the task only yields.
     pub pause_ms_max: u32,
-    /// Longest stall in milliseconds. One delay in ten is a stall, during which whole transactions pass.
+    /// Longest stall in milliseconds. Whole transactions pass during a stall.
     #[serde(default)]
     pub stall_ms_max: u32,
+    /// The requests that stall.
+    #[serde(default)]
+    pub stalled: Stalled,
+    /// Whether a lost request of a transaction arrives after a stall, when its coordinator has gone on.
+    #[serde(default)]
+    pub has_late_requests: bool,
     /// Probability that a coordinator crashes before or after a command, in percent.
     #[serde(default)]
     pub coordinator_crash_percent: u8,
@@ -60,6 +68,30 @@ pub struct ShardFaults {
     /// A shard that stays down.
     #[serde(default)]
     pub outage: Option<Outage>,
+}
+
+/// The requests that stall. A race needs one slow step beside fast steps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stalled {
+    /// One request in twenty.
+    #[default]
+    Any,
+    /// Half of the reads and queries.
+    Reads,
+    /// Half of the commits, while the other parts are prepared.
+    Commits,
+    /// Half of the finalizes, while the transaction is decided.
+    Finalizes,
+}
+
+impl Stalled {
+    fn of(command: &Command) -> Self {
+        match command.unstamped() {
+            Command::Commit(_) => Self::Commits,
+            Command::Finalize(_) => Self::Finalizes,
+            _ => Self::Any,
+        }
+    }
 }
 
 impl ShardFaults {
@@ -93,6 +125,7 @@ impl ShardFaults {
             pause_percent: self.pause_percent,
             pause_ms_max: self.pause_ms_max.min(5),
             stall_ms_max: self.stall_ms_max.min(30),
+            stalled: self.stalled,
             ..Self::default()
         };
         *self == delays
@@ -111,6 +144,8 @@ impl fmt::Display for ShardFaults {
             pause_percent,
             pause_ms_max,
             stall_ms_max,
+            stalled,
+            has_late_requests,
             coordinator_crash_percent,
             unavailable_percent,
             lost_percent,
@@ -122,7 +157,10 @@ impl fmt::Display for ShardFaults {
              {pause_ms_max} ms"
         )?;
         if *stall_ms_max > 0 {
-            write!(f, " or a stall of up to {stall_ms_max} ms")?;
+            write!(f, ", stalls of up to {stall_ms_max} ms ({stalled:?})")?;
+        }
+        if *has_late_requests {
+            f.write_str(", late requests")?;
         }
         for (percent, what) in [
             (coordinator_crash_percent, "coordinator crashes"),
@@ -157,6 +195,7 @@ pub struct FaultInjector {
     faults: ShardFaults,
     rng: Arc<Mutex<Rng>>,
     crashed: Arc<Mutex<BTreeSet<AttemptId>>>,
+    finalized: SharedState<BTreeSet<(ShardId, AttemptId)>>,
     disabled: Arc<AtomicBool>,
     started: Instant,
     tally: Tally,
@@ -170,6 +209,7 @@ impl FaultInjector {
             faults,
             rng: Arc::new(Mutex::new(rng)),
             crashed: Arc::default(),
+            finalized: SharedState::default(),
             disabled: Arc::default(),
             started: Instant::now(),
             tally,
@@ -211,16 +251,54 @@ impl FaultInjector {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn draw_stall(&self) -> Duration {
+        Duration::from_millis(self.rng().u32(0..=self.faults.stall_ms_max).into())
+    }
+
+    async fn maybe_stall(&self, request: Stalled) {
+        let percent = match self.faults.stalled {
+            Stalled::Any => 5,
+            stalled if stalled == request => 50,
+            _ => 0,
+        };
+        if self.faults.stall_ms_max > 0 && self.occurs(percent) {
+            self.tally.count("shard request stalled");
+            sleep(self.draw_stall()).await;
+        }
+    }
+
+    /// Lets a lost step of a transaction arrive after all.
+    fn deliver_late<S: Shards>(&self, inner: &Arc<S>, shard: ShardId, command: &Command) {
+        let Some(attempt) = attempt_of(command).filter(|_| self.faults.has_late_requests) else {
+            return;
+        };
+        let (faults, inner, command) = (self.clone(), Arc::clone(inner), command.clone());
+        task::spawn(async move {
+            sleep(faults.draw_stall()).await;
+            faults.tally.count("shard request late");
+            let is_over = faults.finalized.lock().contains(&(shard, attempt));
+            let reply = inner
+                .execute(shard, &command, Instant::now() + LOCK_WAIT_MAX)
+                .await;
+            let reply = faults.log_result(
+                shard,
+                format_args!("{} late", CommandSummary(&command)),
+                reply,
+            );
+            let has_locked = reply.is_ok_and(|it| matches!(it.plain(), Reply::VoteYes { .. }));
+            assert!(
+                !(is_over && has_locked),
+                "a finalized attempt has locked its keys again"
+            );
+        });
+    }
+
     async fn maybe_pause(&self) {
         if !self.occurs(self.faults.pause_percent) {
             return;
         }
         self.tally.count("shard delayed");
-        let ms_max = match self.faults.stall_ms_max {
-            stall_ms_max @ 1.. if self.occurs(10) => stall_ms_max,
-            _ => self.faults.pause_ms_max,
-        };
-        let pause_ms = self.rng().u32(0..=ms_max);
+        let pause_ms = self.rng().u32(0..=self.faults.pause_ms_max);
         if pause_ms == 0 {
             yield_now().await;
         } else {
@@ -318,12 +396,14 @@ impl FaultInjector {
     }
 
     /// Runs `execute`, which sends `command`, under the faults.
-    async fn disturb<R: fmt::Debug>(
+    async fn disturb<S: Shards, R: fmt::Debug>(
         &self,
+        inner: &Arc<S>,
         shard: ShardId,
         command: &Command,
         execute: impl Future<Output = Result<R, ShardError>>,
     ) -> Result<R, ShardError> {
+        self.maybe_stall(Stalled::of(command)).await;
         self.maybe_pause().await;
         self.maybe_crash_coordinator(command).await;
         if only_advances_clock(command) {
@@ -334,10 +414,16 @@ impl FaultInjector {
         } else {
             match self.draw_loss(command) {
                 None => execute.await,
-                Some(Loss::RequestLost) => Err(ShardError::Unknown),
+                Some(Loss::RequestLost) => {
+                    self.deliver_late(inner, shard, command);
+                    Err(ShardError::Unknown)
+                }
                 Some(Loss::ResponseLost) => execute.await.and(Err(ShardError::Unknown)),
             }
         };
+        if let (Command::Finalize(finalize), Ok(_)) = (command, &reply) {
+            self.finalized.lock().insert((shard, finalize.attempt));
+        }
         let reply = self.log_result(shard, format_args!("{}", CommandSummary(command)), reply);
         self.maybe_crash_coordinator(command).await;
         self.maybe_pause().await;
@@ -355,6 +441,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
     ) -> Result<ReadReply, ShardError> {
         self.reach(shard, deadline).await?;
         self.maybe_pause().await;
+        self.maybe_stall(Stalled::Reads).await;
         let read = if self.draw_unavailable() {
             Err(ShardError::Unavailable)
         } else {
@@ -374,7 +461,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
     ) -> Result<Reply, ShardError> {
         self.reach(shard, deadline).await?;
         let execute = inner.execute(shard, command, deadline);
-        self.disturb(shard, command, execute).await
+        self.disturb(inner, shard, command, execute).await
     }
 
     async fn execute_gated(
@@ -387,7 +474,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
     ) -> Result<Option<Reply>, ShardError> {
         self.reach(shard, deadline).await?;
         let execute = inner.execute_gated(shard, command, wait, deadline);
-        self.disturb(shard, command, execute).await
+        self.disturb(inner, shard, command, execute).await
     }
 
     fn try_read(&self, inner: &S, shard: ShardId, key: &Key) -> Option<ReadReply> {
@@ -434,6 +521,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
             return inner.query(shard, query, deadline).await;
         }
         self.maybe_pause().await;
+        self.maybe_stall(Stalled::Reads).await;
         let reply = inner.query(shard, query, deadline).await;
         if let Query::List(range) = query {
             let count = reply.as_ref().map(|reply| match reply {

@@ -417,6 +417,12 @@ impl<'a, D: Backend> Driver<'a, D> {
 
     /// Reads the final state, ends the snapshots and claims, and then writes the transaction at which all watches end.
     async fn finish(&self) -> Result<(), String> {
+        let repeats = lock(&self.generator).final_repeats();
+        let repeating =
+            stream::iter(&repeats).for_each_concurrent(self.program.clients, |request| async {
+                self.send(request).await;
+            });
+        repeating.await;
         if lock(&self.records)
             .iter()
             .any(|record| record.reply.is_unknown())

@@ -26,7 +26,7 @@ use trandb_engine::Limit;
 pub use trandb_model::generator::Feature;
 use trandb_model::{
     coverage,
-    generator::{Choices, Program},
+    generator::{Choices, Program, Style},
     judge::{Environment, judge},
     spec::TOKENS,
 };
@@ -122,6 +122,9 @@ pub fn deployment(seed: Seed) -> Scenario {
         program
             .features
             .extend(rng.bool().then_some(Feature::Backups));
+        program.style = rng
+            .bool()
+            .then(|| Style::draw(&mut Choices::Random(rng.fork())));
     }
     with_limits_and_copies(scenario)
 }

@@ -5,7 +5,10 @@ use trandb_model::generator::{Choices, Feature, Program, Style};
 
 use super::{SMALL_MEMORY, with_limits_and_copies, with_program, with_small_budgets};
 use crate::{
-    faults::{restarts::Restarts, shards::ShardFaults},
+    faults::{
+        restarts::Restarts,
+        shards::{ShardFaults, Stalled},
+    },
     scenario::{ClusterPlan, Scenario, Setup},
     seed::Seed,
 };
@@ -15,7 +18,8 @@ fn percent_with(feature: Feature) -> u8 {
     match feature {
         Feature::Mistakes | Feature::Operators | Feature::ManyKeys => 0,
         Feature::Rights | Feature::Claims | Feature::LargeValues => 10,
-        _ => 50,
+        Feature::Sessions | Feature::Watches => 35,
+        _ => 55,
     }
 }
 
@@ -29,7 +33,7 @@ fn race(seed: Seed, shards: &[u16], excluded: Feature, rng: &mut Rng) -> Scenari
     let is_on = |feature: &Feature| rng.u8(..100) < percent_with(*feature) && *feature != excluded;
     let program = Program {
         features: Feature::ALL.into_iter().filter(is_on).collect(),
-        clients: pick(rng, &[4, 6, 8]),
+        clients: pick(rng, &[2, 4, 6]),
         calls: 300,
         style: Some(Style::draw(&mut choices)),
         ..Program::draw(&mut choices)
@@ -41,8 +45,18 @@ fn race(seed: Seed, shards: &[u16], excluded: Feature, rng: &mut Rng) -> Scenari
     scenario.shard_faults = ShardFaults {
         decline_percent: pick(rng, &[60, 100]),
         pause_percent: pick(rng, &[20, 60]),
-        pause_ms_max: pick(rng, &[0, 1, 5]),
+        pause_ms_max: pick(rng, &[0, 0, 2]),
         stall_ms_max: 30,
+        stalled: pick(
+            rng,
+            &[
+                Stalled::Any,
+                Stalled::Reads,
+                Stalled::Reads,
+                Stalled::Commits,
+                Stalled::Finalizes,
+            ],
+        ),
         ..ShardFaults::default()
     };
     scenario
@@ -54,8 +68,9 @@ pub fn race_on_single_server(seed: Seed) -> Scenario {
     let mut scenario = race(seed, &[2, 3, 4, 8], Feature::Backups, rng);
     let faults = &mut scenario.shard_faults;
     match rng.u8(..10) {
-        0 | 1 => faults.stall_ms_max = pick(rng, &[200, 1_500]),
+        0 | 1 => faults.stall_ms_max = pick(rng, &[200, 800]),
         2 | 3 => {
+            faults.has_late_requests = true;
             faults.lost_percent = pick(rng, &[3, 15]);
             faults.unavailable_percent = pick(rng, &[0, 5]);
             faults.coordinator_crash_percent = pick(rng, &[0, 0, 1]);
@@ -77,11 +92,11 @@ pub fn race_on_single_server(seed: Seed) -> Scenario {
 pub fn race_on_cluster(seed: Seed) -> Scenario {
     let rng = &mut seed.rng("race");
     let mut scenario = race(seed, &[1, 1, 2, 3], Feature::LargeValues, rng);
-    scenario.shard_faults.stall_ms_max = pick(rng, &[0, 0, 300]);
+    scenario.shard_faults.stall_ms_max = pick(rng, &[0, 100, 300]);
     let plan = ClusterPlan::of_race(seed);
     if let Some(program) = &mut scenario.program {
         // A call takes longer than on a single server.
-        program.clients *= 2;
+        program.clients += 6;
         // A split waits for the end of all snapshots.
         if plan.has_resharding() && rng.u8(..4) > 0 {
             program.features.remove(&Feature::Snapshots);

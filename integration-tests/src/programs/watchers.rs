@@ -38,6 +38,8 @@ impl From<Error> for Ending {
             Some("cursor_expired") => Self::Lost,
             Some("unauthorized") => Self::Refused(401),
             Some("forbidden") => Self::Refused(403),
+            // A shard must log that it begins to record its changes.
+            Some("disk_full") => Self::Unavailable,
             _ if error.is_retryable() => Self::Unavailable,
             _ => Self::Failed(format!("a watch has failed: {error}")),
         }

@@ -80,10 +80,10 @@ const KINDS: [(usize, Draw); 17] = [
     (1, |rng, host| Operation::Move(host(rng), rng.bool())),
     (2, |_, _| Operation::CutPower),
     (1, |rng, host| {
-        Operation::StallDisk(host(rng), rng.u64(500..6_000))
+        Operation::StallDisk(host(rng), rng.u64(500..16_000))
     }),
     (1, |rng, host| {
-        Operation::FillDisk(host(rng), rng.u64(500..6_000))
+        Operation::FillDisk(host(rng), rng.u64(500..16_000))
     }),
     (1, |rng, _| Operation::StepClock(rng.i64(-7_200..7_200))),
     (1, |rng, host| {

@@ -13,7 +13,8 @@ use crate::counts::Tally;
 pub struct SmallLimits(pub BTreeMap<Limit, usize>);
 
 /// The limits that only rare calls reach. A scenario that lowers any limit lowers these too.
-const OF_RARE_CALLS: [Limit; 3] = [
+const OF_RARE_CALLS: [Limit; 4] = [
+    Limit::GateWaiters,
     Limit::CountPartEntries,
     Limit::FirstPresentKeys,
     Limit::SplitPageBytes,
@@ -35,14 +36,13 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         Limit::DiskChunkBytes | Limit::BatchBytes => 100..=1_000,
         Limit::AppendBytes | Limit::LockQueueBytes => 2_000..=6_000,
         Limit::SplitStepEntries | Limit::Proposals => 2..=8,
-        Limit::CountPartEntries | Limit::FirstPresentKeys => 1..=1,
+        Limit::CountPartEntries | Limit::FirstPresentKeys | Limit::GateWaiters => 1..=1,
         Limit::SessionKeys
         | Limit::PageSlackKeys
         | Limit::RetimedKeys
         | Limit::DueKeys
         | Limit::FirstSweepKeys
         | Limit::ExpiredRecords
-        | Limit::GateWaiters
         | Limit::ResolveBatch
         | Limit::PendingForgets
         | Limit::SessionEndings

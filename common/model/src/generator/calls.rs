@@ -110,10 +110,14 @@ fn whole(prefix: &str) -> Page {
 impl Generator {
     pub(super) fn call(&mut self) -> Call {
         let mut lots: Vec<Draw> = Vec::new();
+        if self.program.style.is_some() {
+            // Any favourite needs writes to race with.
+            lots.resize(25, |it| Some(Call::Commit(it.transaction())));
+        }
         for (kind, (weight, feature, draw)) in KINDS.into_iter().enumerate() {
             if feature.is_none_or(|feature| self.has(feature)) {
-                let factor = self.program.style.as_ref().map_or(1, |it| it.factor(kind));
-                lots.extend(std::iter::repeat_n(draw, weight * factor));
+                let bonus = self.program.style.as_ref().map_or(0, |it| it.bonus(kind));
+                lots.extend(std::iter::repeat_n(draw, weight + bonus));
             }
         }
         let draw = *self.choices.pick(&lots);
@@ -180,6 +184,9 @@ impl Generator {
     }
 
     fn page_within(&mut self, prefix: &str) -> Page {
+        if self.follows(Habit::WholeRanges, 1) {
+            return whole(prefix);
+        }
         let mut range = self.range_within(prefix);
         if self.choices.one_in(4) {
             range.after.clone_from(&self.known.next);

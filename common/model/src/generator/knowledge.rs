@@ -101,6 +101,16 @@ impl Knowledge {
         }
     }
 
+    /// Forgets the sessions of a transaction that has found one of them ended.
+    pub(super) fn forget_ended_sessions(&mut self, call: &Call, reply: &Reply) {
+        if reply.reason() == Some("session_ended")
+            && let Some(transaction) = call.transaction()
+        {
+            self.sessions
+                .retain(|known| transaction.sessions().all(|it| it.id != known.id));
+        }
+    }
+
     fn note_rows(&mut self, found: &Rows) {
         let versions = found
             .rows

@@ -127,6 +127,9 @@ impl Generator {
     /// Learns from a reply.
     pub fn observe(&mut self, request: &Request, reply: &Reply) {
         self.known.note_reply(request, reply);
+        if self.program.style.is_some() {
+            self.known.forget_ended_sessions(&request.call, reply);
+        }
     }
 
     /// The source of the decisions, for a driver that makes some of its own.
@@ -157,6 +160,16 @@ impl Generator {
         self.known.acknowledged.clone()
     }
 
+    /// The requests that a program with a style repeats at its end, after all splits and restarts.
+    pub fn final_repeats(&self) -> Vec<Request> {
+        let sent = self
+            .known
+            .sent
+            .iter()
+            .filter(|_| self.program.style.is_some());
+        sent.map(|sent| sent.request.clone()).collect()
+    }
+
     fn has(&self, feature: Feature) -> bool {
         self.program.has(feature)
     }
@@ -181,6 +194,9 @@ impl Generator {
     }
 
     fn prefix(&mut self) -> &'static str {
+        if self.follows(Habit::WholeRanges, 2) {
+            return PREFIX;
+        }
         self.choices.pick::<&str>(&PREFIXES)
     }
 

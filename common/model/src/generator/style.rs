@@ -23,6 +23,12 @@ pub enum Habit {
     WideReads,
     /// Clients do not wait for their reads, so reads go on while a fault blocks the writes.
     DetachedReads,
+    /// Transactions have checks. Without this habit most of them commit.
+    Checks,
+    /// Ranges and pages cover all keys.
+    WholeRanges,
+    /// A transaction does the same to many keys. Beside a put, a read would notice any delete or new time to live.
+    UniformWrites,
     /// Watches begin.
     NewWatches,
     /// Values have any size up to that of a large value.
@@ -30,7 +36,10 @@ pub enum Habit {
 }
 
 impl Habit {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
+        Self::UniformWrites,
+        Self::Checks,
+        Self::WholeRanges,
         Self::Deletes,
         Self::ShortLives,
         Self::Retimes,
@@ -52,23 +61,23 @@ pub struct Style {
 }
 
 impl Style {
-    /// Draws a third of the habits, and a third of the kinds of calls.
+    /// Draws a third of the habits, and a quarter of the kinds of calls.
     pub fn draw(choices: &mut Choices) -> Self {
         let habits = Habit::ALL.into_iter().filter(|_| choices.one_in(3));
         Self {
             habits: habits.collect(),
             favourites: (0..u32::BITS)
-                .map(|kind| u32::from(choices.one_in(3)) << kind)
+                .map(|kind| u32::from(choices.one_in(4)) << kind)
                 .sum(),
         }
     }
 
-    /// The factor for the weight of a kind of call.
-    pub(super) fn factor(&self, kind: usize) -> usize {
+    /// The weight that it adds to a kind of call.
+    pub(super) fn bonus(&self, kind: usize) -> usize {
         if self.favourites >> kind & 1 == 1 {
-            5
+            25
         } else {
-            1
+            0
         }
     }
 }

@@ -51,6 +51,12 @@ impl Generator {
         if self.uses(Feature::Sessions, 6) {
             transaction.checks.extend(self.session().map(Check::Alive));
         }
+        if self.program.style.is_some()
+            && !self.follows(Habit::Checks, 1)
+            && !self.choices.one_in(4)
+        {
+            transaction.checks.clear();
+        }
         if self.choices.one_in(2) {
             transaction.reads = self.distinct_keys(3).into_iter().map(Read::Key).collect();
         }
@@ -191,7 +197,22 @@ impl Generator {
         }
     }
 
+    fn uniform_writes(&mut self) -> Vec<Write> {
+        let kind = self.choices.below(2);
+        let retimes = self.has(Feature::Expiry) && self.follows(Habit::Retimes, 1);
+        let keys = self.distinct_keys(10);
+        let write = |key: Key| match kind {
+            0 if retimes => Write::SetTtl(key, self.ttl(false)),
+            0 => Write::Delete(key),
+            _ => Write::Put(key, self.unique_value(), self.ttl(false), None),
+        };
+        keys.into_iter().map(write).collect()
+    }
+
     fn writes(&mut self) -> Vec<Write> {
+        if self.follows(Habit::UniformWrites, 1) {
+            return self.uniform_writes();
+        }
         let mut writes: Vec<_> = self
             .distinct_keys(4)
             .into_iter()
@@ -277,6 +298,12 @@ impl Generator {
             return Some(Ttl {
                 seconds: 1,
                 is_held: false,
+            });
+        }
+        if self.has(Feature::Expiry) && self.follows(Habit::Retimes, 1) {
+            return Some(Ttl {
+                seconds: *self.choices.pick(&[300, 600, 900]),
+                is_held: may_be_held && self.uses(Feature::Holds, 2),
             });
         }
         self.uses(Feature::Expiry, 3).then(|| Ttl {

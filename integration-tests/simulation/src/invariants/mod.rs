@@ -10,6 +10,7 @@
 //! | settings change only on request | after each tick | `requested_settings` |
 //! | logs match | after each tick, for applied entries | `log_matching` |
 //! | replicas with the same applied entries are equal | after each tick | `state_machine_safety` |
+//! | the time of a shard never falls | after each tick | here |
 //! | no lock without a prepared attempt | after each tick | `no_orphaned_locks` |
 //! | one decision per transaction | at each reply of a shard | `atomic_commitment` |
 //! | a node that is well can write | at each write of the ledger | `honest_status` |
@@ -26,7 +27,7 @@ use trandb_cluster::{
     ids::{Epoch, NodeId},
     node::{GroupStatus, Node},
 };
-use trandb_engine::{Shard, ShardId};
+use trandb_engine::{LogTime, Shard, ShardId};
 
 use crate::AdminQueues;
 
@@ -77,6 +78,8 @@ pub struct Invariants {
     requested_settings: RequestedSettings,
     shard_logs: BTreeMap<(ShardId, Epoch), (LogMatching, StateMachineSafety)>,
     last_applied: BTreeMap<(NodeId, ShardId, Epoch), Option<LogPosition>>,
+    /// The time of each shard at its last checked entry.
+    clocks: BTreeMap<(ShardId, Epoch), (LogPosition, LogTime)>,
     /// The last checked progress of each process.
     progress: BTreeMap<u64, Vec<Progress>>,
     /// The last checked revision of the map of each process.
@@ -222,6 +225,13 @@ impl Invariants {
             let (log_matching, state_machine_safety) = replicated.or_default();
             log_matching.check(me, applied)?;
             state_machine_safety.check(me, applied, state.digest())?;
+            let clock = state.clock();
+            let earlier = self.clocks.insert((shard, status.epoch), (applied, clock));
+            if earlier.is_some_and(|(at, before)| at < applied && before > clock) {
+                return Err(format!(
+                    "the time of shard {shard} runs backwards at node {me}"
+                ));
+            }
             if let Some(violation) = find_orphaned_locks(state) {
                 return Err(format!("shard {} at node {me}: {violation}", shard.0));
             }

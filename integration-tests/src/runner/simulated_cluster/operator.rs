@@ -60,6 +60,7 @@ impl Simulation<'_> {
     fn calm_down(&mut self) -> Result<(), String> {
         self.operator.needs_calm = true;
         self.await_starts()?;
+        self.check_held_version()?;
         let mut cluster = self.cluster.lock();
         cluster.machines.values_mut().for_each(Machine::copy_disk);
         if cluster.may_break_commitments && self.operator.lost_at + RESOLVED_WITHIN < self.now() {
@@ -67,6 +68,25 @@ impl Simulation<'_> {
                 (false, AtomicCommitment::default());
         }
         Ok(())
+    }
+
+    /// Only a recovery may raise the protocol version while a founder holds it, even if that founder is down.
+    fn check_held_version(&self) -> Result<(), String> {
+        let plan = &self.context.plan;
+        let Some((held, map)) = plan.held_protocol.zip(self.newest_map()) else {
+            return Ok(());
+        };
+        let holds = |host: &usize| {
+            let member = map.members().get(&host_name(*host));
+            member.is_some_and(|it| it.node.0 <= plan.initial_hosts as u64)
+                && !self.cluster.lock().machine(*host).is_upgraded
+        };
+        match (1..=plan.initial_hosts).find(holds) {
+            Some(host) if map.protocol() > held && map.cluster_epoch() == Epoch::FIRST => Err(
+                format!("the protocol version has risen, although host {host} holds it"),
+            ),
+            _ => Ok(()),
+        }
     }
 
     /// Returns whether the operation was possible.
@@ -224,8 +244,12 @@ impl Simulation<'_> {
         let Some(used) = used.filter(|_| self.running_hosts().contains(&host)) else {
             return Ok(false);
         };
-        set(&used.disk, true);
-        self.pause(ms)?;
+        let end = self.now() + Duration::from_millis(ms);
+        while self.now() < end {
+            // A deleted file gives its space back.
+            set(&used.disk, true);
+            self.advance()?;
+        }
         set(&used.disk, false);
         Ok(true)
     }
