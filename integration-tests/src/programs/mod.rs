@@ -3,6 +3,7 @@
 //! A program runs beside the scripted clients of a [`Scenario`], in every runner and under its faults. `driver` sends
 //! the calls, `watchers` follows the watches with the client library, and `copies` runs a continuous backup and a mirror.
 //! The `target` of a mirror or a restore restarts, and has a foreign writer.
+//! `races` draws programs whose calls overlap.
 //!
 //! A [deployment](crate::scenario::Deployment) runs one program after another, beside a `ledger`. An operation that may
 //! lose writes cuts the present program off. The next one begins with no keys and no claims, and is judged as strictly
