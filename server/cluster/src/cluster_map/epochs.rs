@@ -52,14 +52,13 @@ impl ClusterMap {
     }
 
     /// Whether the children among `shards` are harmless, at a node that has missed an [unrecorded
-    /// recovery](Self::unrecorded_recovery). If no shard was recovered, no split was undone. Otherwise the map must
-    /// have recorded each child, in an epoch that outdates the replicas of a lost child.
+    /// recovery](Self::unrecorded_recovery). The map must have recorded each child, in an epoch that outdates the
+    /// replicas of a lost child.
     pub(crate) fn accounts_for_children(&self, shards: impl Iterator<Item = ShardId>) -> bool {
         let mut children = shards.filter(|shard| shard.0 >= self.plan.config.shards.get());
-        self.shards.iter().all(|it| it.survivor == NodeId::NONE)
-            || children.all(|child| {
-                child.0 < self.shard_count().get() && self.shard_epoch(child) > Epoch::FIRST
-            })
+        children.all(|child| {
+            child.0 < self.shard_count().get() && self.shard_epoch(child) > Epoch::FIRST
+        })
     }
 
     /// Ends the present timeline, before the members group enters `members_epoch`.

@@ -226,3 +226,21 @@ async fn node_of_an_earlier_release_takes_part_in_its_recovery() {
     within(20, "the node is ready", || cluster.is_ready(0)).await;
     assert_eq!(cluster.exit_reason(0), None);
 }
+
+/// That release restarts the members group even if it then refuses the command. Its map would found the children anew.
+#[tokio::test(start_paused = true)]
+async fn nodes_keep_their_children_after_a_recovery_of_the_members_alone() {
+    let mut cluster = missed_resharding(Recovery::ByEarlierRelease).await;
+    cluster.crash(&DEAD);
+    cluster.join(SURVIVOR).await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.node(SURVIVOR).recover_members_group().await;
+    cluster.start_all();
+    assert_eq!(
+        await_exits(&cluster).await,
+        [Some(ExitReason::LostSplit); 2]
+    );
+    cluster.crash(&ALL);
+    cluster.machines[SURVIVOR].disk = None;
+    assert_filled(&cluster.run().await, &ALL, "old").await;
+}

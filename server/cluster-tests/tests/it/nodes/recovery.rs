@@ -274,3 +274,38 @@ async fn new_node_gets_the_shard_of_a_dead_node_that_had_stopped_as_planned() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn member_that_the_survivor_has_missed_ends_with_its_data() {
+    let mut cluster = Cluster::new(3)
+        .with_shards(1, 5)
+        .on_disks(Fsync::Always)
+        .run()
+        .await;
+    cluster.write(0, "k", "old").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[2]);
+    let missed = cluster.add();
+    cluster.machines[missed].disk = Some(SimulatedDisk::new(1));
+    cluster.join(missed).await;
+    sleep(Duration::from_secs(10)).await;
+    cluster.write(0, "k", "new").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[0, 1, missed]);
+    cluster.join(2).await;
+    cluster.recover(2, &[0, 1]).await.expect("recovered");
+    cluster.start(missed);
+    within(20, "the node ends", || {
+        cluster.exit_reason(missed).is_some()
+    })
+    .await;
+    sleep(Duration::from_secs(2)).await;
+
+    cluster.crash(&[2, missed]);
+    cluster.join(missed).await;
+    cluster
+        .recover(missed, &[0, 1, 2])
+        .await
+        .expect("recovered");
+    assert_eq!(cluster.read(missed, "k").await.value, value("new"));
+}

@@ -60,7 +60,8 @@
 //! - A shard starts empty, or from a partial copy of its split, only if an operator has accepted that for this shard,
 //!   or if it is a child whose parent is undecided and still has all its keys. A release before version 13 does not tell
 //!   of partial copies.
-//! - No map is recovered without a running member that it has missed, and no outdated map recovers a shard.
+//! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
+//! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - Data that is not known to be lost is kept until the group goes on without it.
 //!

@@ -89,8 +89,10 @@ pub(super) fn find_survivors<'a>(
     let Some((node, most_complete)) = most_complete else {
         return Survivors::NoData;
     };
-    let is_about_to_begin =
-        most_complete.epoch < placement.epoch && summaries.contains_key(&placement.survivor);
+    // A survivor that has begun the epoch may have handed the shard on since.
+    let survivor = summaries.get(&placement.survivor);
+    let is_about_to_begin = most_complete.epoch < placement.epoch
+        && survivor.is_some_and(|it| it.epoch < placement.epoch);
     let could_elect = most_complete.epoch >= placement.epoch
         && has_majority(most_complete, summaries, |replica| !replica.abstains);
     if is_led || is_about_to_begin || could_elect {
@@ -371,6 +373,12 @@ mod tests {
             ..replica(5)
         };
         assert_eq!(survivor(&second, &[(1, deposed)]), Some(1));
+        let handed_on = ReplicaSummary {
+            epoch: Epoch(2),
+            ..empty()
+        };
+        let all = [(1, replica(5)), (3, handed_on)];
+        assert_eq!(survivor(&second, &all), Some(1));
     }
 
     #[test]

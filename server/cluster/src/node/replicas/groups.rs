@@ -217,6 +217,12 @@ impl Groups {
         self.evicted.load(Ordering::Relaxed)
     }
 
+    /// Whether this node is evicted, and not even departing. A recovery may then never have asked it, so its outdated
+    /// replicas may be newer than the recovered ones. The node deletes none of them, and exits with them.
+    pub(crate) fn is_disowned(&self) -> bool {
+        self.eviction().is_some() && self.map(|map| map.info(self.node).is_none())
+    }
+
     /// Proposes a change of the cluster map. Fails unless this node leads the members group.
     pub(crate) async fn propose_map_change(
         &self,

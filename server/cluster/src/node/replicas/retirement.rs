@@ -83,6 +83,9 @@ impl ReplicaRetirement {
         if removed < Some(replica.epoch()) {
             return;
         }
+        if removed > Some(replica.epoch()) && self.groups.is_disowned() {
+            return;
+        }
         let fence = slot.fence().await;
         let is_same = slot.replica().is_some_and(|now| now.id() == id);
         if is_same && slot.epoch() == replica.epoch() {
@@ -96,7 +99,10 @@ impl ReplicaRetirement {
 /// Whether no group needs this evicted node any more: it holds no shard and is no member of the
 /// members group. If it exited earlier, its groups could lack its votes forever.
 pub(crate) async fn may_exit(groups: &Groups, peers: &Peers) -> bool {
-    if groups.replicas().next().is_some() {
+    let has_current = groups
+        .shards()
+        .any(|(_, it)| it.current_replica().is_some());
+    if has_current || (groups.replicas().next().is_some() && !groups.is_disowned()) {
         return false;
     }
     let removed = removal_epoch(peers, groups.other_members(), MembershipQuery::Members).await;

@@ -27,6 +27,7 @@ impl Resharder {
         let outdated: Vec<_> = unplaced.filter(|(_, it)| it.has_outdated_state()).collect();
         // An evicted node gets no further replicas, so its map has all shards that it may hold.
         if outdated.is_empty()
+            || groups.is_disowned()
             || !(groups.is_evicted() || has_current_map(groups, &self.admin.peers).await)
         {
             return;
