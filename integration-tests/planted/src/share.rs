@@ -1,8 +1,8 @@
 //! The share of the server's planted bugs that random programs find alone.
 //!
-//! One run of all programs for each bug would take a day. So each seed deals the bugs at random into two groups, and runs
-//! with all bugs of a group on at once. A group that fails is halved, down to single bugs. A bug counts only if a run
-//! fails with that bug alone, and passes without it. One bug may hide another, so the share is a lower bound.
+//! One run of all programs for each bug would take a day. So each seed deals the bugs at random into two groups, and
+//! runs with all bugs of a group on at once. A group that fails is halved, down to single bugs. A bug counts only if a
+//! run fails with that bug alone, and passes without it. One bug may hide another.
 
 use std::{cell::OnceCell, collections::BTreeSet, fmt, sync::Mutex, time::Duration};
 

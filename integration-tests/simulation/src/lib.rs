@@ -36,6 +36,7 @@ pub use invariants::{
     AtomicCommitment, ElectionSafety, HonestStatus, Invariants, KnownVoters, LogMatching,
     PersistentState, RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds,
     find_divergence, find_membership_divergence, find_orphaned_locks, replica_hosts,
+    unfinished_split,
 };
 pub use seeds::{env_number, for_each_seed};
 pub use shared_state::SharedState;

@@ -168,9 +168,12 @@ impl Fact<'_> {
         // replace a due key without an expiry event.
         let awaits_expiry = |key: &Key| {
             let coming = events.iter().zip(has_happened).filter(|(_, has)| !**has);
-            let mut changes = coming.flat_map(|(event, _)| &event.changes);
-            let next = changes.find(|change| change.row.key == *key);
-            next.is_some_and(|change| change.kind == ChangeKind::Expire)
+            let mut coming = coming.map(|(event, _)| event);
+            let next = coming.find(|event| event.keys().any(|it| it == key));
+            // The keys of one sweep have fallen due at different moments.
+            next.is_some_and(
+                |event| matches!(&event.changes[..], [only] if only.kind == ChangeKind::Expire),
+            )
         };
         if let Some(key) = self
             .keys()

@@ -8,7 +8,7 @@ use trandb_cluster::{
     ids::NodeId,
     node::{GroupStatus, Node, NodeStatus},
 };
-use trandb_engine::ShardId;
+use trandb_engine::{Shard, ShardId, SplitStage};
 
 fn statuses<'a>(
     nodes: impl Iterator<Item = (usize, &'a Node)>,
@@ -107,7 +107,7 @@ pub fn find_divergence<'a>(
         }
         let held = status.groups.iter().filter(|group| group.role.is_some());
         for shard in held.filter_map(|group| group.shard) {
-            if let Some(Some(stage)) = node.replica(shard, |_, shard| shard.split_stage()) {
+            if let Some(Some(stage)) = node.replica(shard, |_, shard| unfinished_split(shard)) {
                 return Some(format!(
                     "the split of shard {shard} is still {stage:?} at host {host}"
                 ));
@@ -119,4 +119,11 @@ pub fn find_divergence<'a>(
         }
     }
     None
+}
+
+/// The stage of a split that must go on. A parent may keep its leftovers while a snapshot is open, and a killed copy
+/// leaves its snapshot open.
+pub fn unfinished_split(shard: &Shard) -> Option<SplitStage> {
+    let stage = shard.split_stage()?;
+    (stage != SplitStage::Decided || shard.memory_use().views == 0).then_some(stage)
 }

@@ -45,7 +45,7 @@ mod unique_node_ids;
 
 pub use self::{
     atomic_commitment::AtomicCommitment,
-    convergence::{find_divergence, find_membership_divergence, replica_hosts},
+    convergence::{find_divergence, find_membership_divergence, replica_hosts, unfinished_split},
     election_safety::ElectionSafety,
     honest_status::HonestStatus,
     known_voters::KnownVoters,

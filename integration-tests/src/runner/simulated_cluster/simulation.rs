@@ -15,10 +15,11 @@ use futures_util::future::try_join;
 use tokio::sync::watch;
 use trandb_cluster::node::Node;
 use trandb_database::memory::MemoryBudget;
-use trandb_engine::{LogTime, MemoryUse, Shard, ShardId, SplitStage};
+use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
     AdminAction, Driver, Fault, HonestStatus, Hosts, Invariants, ProcessFault, SharedState,
-    find_divergence, find_membership_divergence, ledger::Ledger, replica_hosts, with_seed,
+    find_divergence, find_membership_divergence, ledger::Ledger, replica_hosts, unfinished_split,
+    with_seed,
 };
 
 use super::{
@@ -298,15 +299,9 @@ impl Simulation<'_> {
                 let cluster = run.cluster.lock();
                 cluster.nodes().find_map(|(host, node)| {
                     let map = node.map()?;
-                    // A parent keeps its leftovers for a snapshot that a killed copy has left open.
-                    let stage_of = |shard: &Shard| {
-                        shard.split_stage().filter(|it| {
-                            *it != SplitStage::Decided || shard.memory_use().views == 0
-                        })
-                    };
                     let stage = map
                         .placed_shards()
-                        .find_map(|shard| node.replica(shard, |_, it| stage_of(it))?);
+                        .find_map(|shard| node.replica(shard, |_, it| unfinished_split(it))?);
                     (stage.is_some() || map.next_child().is_some())
                         .then(|| format!("host {host}: {stage:?}"))
                 })
