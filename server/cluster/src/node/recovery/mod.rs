@@ -68,8 +68,10 @@
 //! Tests: `quorum_loss`; `nodes/lost_splits.rs` of `cluster-tests`; `integration-tests/simulation/tests`;
 //! `integration-tests/tests/cluster` with processes.
 
+mod admission;
 mod automatic;
 mod epochs;
+mod inquiries;
 mod manual;
 mod quarantine;
 mod quorum_loss;
@@ -77,10 +79,11 @@ mod summaries;
 
 pub use manual::RecoveredGroup;
 
+pub(super) use admission::{accept_map, may_serve};
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
-pub(super) use quarantine::{Quarantine, accept_map, may_serve};
+pub(super) use quarantine::Quarantine;
 pub(super) use summaries::{
     has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
 };

@@ -28,24 +28,18 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use tokio::time::Instant;
 
 use super::{
+    inquiries::{fetch_map, fetch_summaries},
     quorum_loss::ReplicaSummary,
-    summaries::{fetch_summaries, replica_summaries},
 };
 use crate::{
     cluster_map::ClusterMap,
-    codec::decode,
-    ids::{Epoch, GroupId, NodeId},
-    limits::{PEER_REQUEST_TIMEOUT, PEERS_MAX},
-    node::{
-        lifecycle::ExitReason, membership::eviction::find_eviction, peer_request::PeerRequest,
-        replicas::groups::Groups,
-    },
+    ids::{Epoch, NodeId},
+    limits::PEERS_MAX,
     node_health::HealthReport,
     peer::{PeerFilter, Peers},
-    transport::{Address, Request},
+    transport::Address,
 };
 
 /// This node's verdicts on its peers.
@@ -167,6 +161,12 @@ impl Quarantine {
         !self.has_admitted(to.node) && self.examine(peers, to).await == Some(false)
     }
 
+    /// Whether a cluster with this `map` keeps out the node with these `summaries`.
+    pub(super) fn would_hold(&self, map: &ClusterMap, summaries: &[ReplicaSummary]) -> bool {
+        let criteria = self.state().criteria_of(map);
+        criteria.is_some_and(|it| it.apply_to(summaries))
+    }
+
     async fn find_verdict(&self, peers: &Peers, to: &Address) -> Option<bool> {
         let summaries = fetch_summaries(peers, to).await?;
         let (epoch, criteria) = {
@@ -204,62 +204,4 @@ impl PeerFilter for Quarantine {
     fn examine<'a>(&'a self, peers: &'a Peers, to: &'a Address) -> BoxFuture<'a, Option<bool>> {
         Box::pin(self.find_verdict(peers, to))
     }
-}
-
-async fn fetch_map(peers: &Peers, to: &Address) -> Option<ClusterMap> {
-    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-    let response = peers.call_unfiltered(to, PeerRequest::ClusterMap.to_request(), deadline);
-    ClusterMap::decode(&response.await.ok()?).ok()
-}
-
-/// Whether this node may serve a request of the node `from`, which it has not admitted yet.
-pub(in crate::node) async fn may_serve(
-    groups: &Groups,
-    peers: &Peers,
-    from: NodeId,
-    request: &Request,
-) -> bool {
-    // A recovery skips the ids of the lost majority, so a higher id has joined later.
-    if is_harmless(request) || from > groups.map(ClusterMap::last_node_id) {
-        return true;
-    }
-    match groups.other_holders().iter().find(|it| it.node == from) {
-        Some(sender) => groups.quarantine.examine(peers, sender).await == Some(true),
-        None => false,
-    }
-}
-
-/// Whether a request cannot affect any shard. Nodes need these requests to find and examine each other, and to retire.
-fn is_harmless(request: &Request) -> bool {
-    // The members group itself refuses the messages of an earlier epoch.
-    request.group == GroupId::MEMBERS
-        || request.group == GroupId::NODE
-            && matches!(
-                decode(&request.body),
-                Some(
-                    PeerRequest::ClusterMap
-                        | PeerRequest::ReplicaSummaries
-                        | PeerRequest::ReplicaSummariesWithCopies
-                        | PeerRequest::Return(_)
-                        | PeerRequest::CheckMembership(_)
-                )
-            )
-}
-
-/// Adopts the map of another node.
-///
-/// # Errors
-///
-/// The map may have lost a split that this node knows of. The node stays in quarantine, and must exit.
-pub(in crate::node) fn accept_map(groups: &Groups, map: ClusterMap) -> Result<(), ExitReason> {
-    let criteria = groups.quarantine.state().criteria_of(&map);
-    if map.cluster_epoch() > groups.map(ClusterMap::cluster_epoch)
-        && criteria.is_some_and(|it| it.apply_to(&replica_summaries(groups)))
-        && !map.accounts_for_children(groups.shards().map(|(shard, _)| shard))
-    {
-        let eviction = find_eviction(&map, groups.node, &groups.info.name);
-        return Err(eviction.unwrap_or(ExitReason::LostSplit));
-    }
-    groups.adopt_map(map);
-    Ok(())
 }

@@ -6,18 +6,13 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use trandb_engine::{Command, SplitCommand};
 
-use super::quorum_loss::ReplicaSummary;
+use super::{inquiries::fetch_summaries, quorum_loss::ReplicaSummary};
 use crate::{
-    codec::decode,
     group::{Group as _, LogPosition, RaftGroup, Role, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
-    node::{
-        peer_request::PeerRequest,
-        replicas::{groups::Groups, replica::Replica},
-    },
+    node::replicas::{groups::Groups, replica::Replica},
     peer::Peers,
-    transport::{Address, Refusal, TransportError},
 };
 
 impl ReplicaSummary {
@@ -105,24 +100,6 @@ pub(super) async fn collect_summaries(
     let mut summaries: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().collect();
     summaries.insert(groups.node, replica_summaries(groups));
     summaries
-}
-
-/// Fetches the summaries of one node. A release before version 13 refuses the first request, and gets the older one.
-pub(super) async fn fetch_summaries(peers: &Peers, to: &Address) -> Option<Vec<ReplicaSummary>> {
-    let deadline = || Instant::now() + PEER_REQUEST_TIMEOUT;
-    let request = PeerRequest::ReplicaSummariesWithCopies.to_request();
-    let pairs: Vec<_> = match peers.call_unfiltered(to, request, deadline()).await {
-        Err(TransportError::Refused(Refusal::Malformed)) => {
-            let request = PeerRequest::ReplicaSummaries.to_request();
-            return decode(&peers.call_unfiltered(to, request, deadline()).await.ok()?);
-        }
-        response => decode(&response.ok()?)?,
-    };
-    let join = |(is_partial, summary)| ReplicaSummary {
-        is_partial_copy: Some(is_partial),
-        ..summary
-    };
-    Some(pairs.into_iter().map(join).collect())
 }
 
 /// Whether some node knows of a later recovery of the members group. This node's map must then recover no shard: the
