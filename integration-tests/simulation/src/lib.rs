@@ -33,8 +33,8 @@ pub use driver::Driver;
 pub use fault::{Fault, FaultKind, ProcessFault, draw_faults};
 pub use hosts::Hosts;
 pub use invariants::{
-    AtomicCommitment, ElectionSafety, HonestStatus, Invariants, KnownVoters, LogMatching,
-    PersistentState, RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds,
+    AtomicCommitment, ElectionSafety, HonestStatus, Invariants, KeptCopies, KnownVoters,
+    LogMatching, PersistentState, RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds,
     find_divergence, find_membership_divergence, find_orphaned_locks, replica_hosts,
     unfinished_split,
 };

@@ -165,7 +165,10 @@ impl ClusterPlan {
     pub fn of_deployment(seed: Seed) -> Self {
         let mut rng = seed.rng("deployment");
         let hosts = *rng.choice(&[3, 3, 3, 4, 4, 5]).unwrap_or(&3);
-        let deployment = Deployment::draw(&mut rng, hosts);
+        let deployment = Deployment {
+            loses_a_survivor: seed.rng("survivors").bool(),
+            ..Deployment::draw(&mut rng, hosts)
+        };
         let has_upgrade = deployment.has(|it| matches!(it, Operation::Upgrade(..)));
         // A recovery raises a held version too.
         let has_recovery = deployment.has(|it| matches!(it, Operation::Recover(..)));

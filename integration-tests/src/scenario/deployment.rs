@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The disks of a simulated cluster, and what happens to its hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "independent draws")]
 pub struct Deployment {
     /// Whether writes are acknowledged before they are synced.
     pub has_lazy_syncs: bool,
@@ -14,6 +15,8 @@ pub struct Deployment {
     pub begins_alone: bool,
     /// Whether the hosts are in three zones.
     pub has_zones: bool,
+    /// Whether one of two survivors dies right after their recovery.
+    pub loses_a_survivor: bool,
     /// The operations, each after a pause in milliseconds. An operation that would be a mistake is left out.
     pub operations: Vec<(u64, Operation)>,
 }
@@ -115,6 +118,7 @@ impl Deployment {
             has_lazy_syncs: !begins_alone && rng.u8(..4) == 0,
             begins_alone,
             has_zones: rng.bool(),
+            loses_a_survivor: false,
             operations: (0..rng.usize(4..=9))
                 .map(|_| {
                     let pause_ms_max = [50, 1_000, 3_000, 3_000][rng.usize(..4)];
@@ -142,6 +146,7 @@ impl fmt::Display for Deployment {
             (self.has_lazy_syncs, "with lazy syncs"),
             (self.begins_alone, "from a single server"),
             (self.has_zones, "in zones"),
+            (self.loses_a_survivor, "with survivors that die"),
         ] {
             if is_on {
                 write!(f, ", {what}")?;

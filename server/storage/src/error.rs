@@ -194,3 +194,14 @@ pub enum SnapshotError {
     #[error(transparent)]
     Journal(#[from] JournalFailed),
 }
+
+impl SnapshotError {
+    /// Returns whether space is lacking, so that a later attempt may succeed.
+    pub fn is_disk_full(&self) -> bool {
+        match self {
+            Self::Write { cause, .. } => crate::disk::is_full(cause),
+            Self::DiskFull(_) => true,
+            Self::Journal(_) => false,
+        }
+    }
+}

@@ -6,6 +6,7 @@
 //! | one cluster, and no reused node id | after each tick | `unique_node_ids` |
 //! | at most one leader per term | after each tick | `election_safety` |
 //! | replicas keep their term and applied entries | after each tick | `persistent_state` |
+//! | an outdated replica stays until its successor is whole | after each tick | `kept_copies` |
 //! | the map knows every running voter | after each tick | `known_voters` |
 //! | settings change only on request | after each tick | `requested_settings` |
 //! | logs match | after each tick, for applied entries | `log_matching` |
@@ -35,6 +36,7 @@ mod atomic_commitment;
 mod convergence;
 mod election_safety;
 mod honest_status;
+mod kept_copies;
 mod known_voters;
 mod log_matching;
 mod no_orphaned_locks;
@@ -48,6 +50,7 @@ pub use self::{
     convergence::{find_divergence, find_membership_divergence, replica_hosts, unfinished_split},
     election_safety::ElectionSafety,
     honest_status::HonestStatus,
+    kept_copies::KeptCopies,
     known_voters::KnownVoters,
     log_matching::LogMatching,
     no_orphaned_locks::find_orphaned_locks,
@@ -73,6 +76,7 @@ pub struct TickReport {
 pub struct Invariants {
     unique_node_ids: UniqueNodeIds,
     election_safety: ElectionSafety,
+    kept_copies: KeptCopies,
     known_voters: KnownVoters,
     persistent_state: PersistentState,
     requested_settings: RequestedSettings,
@@ -123,6 +127,11 @@ impl Invariants {
                 continue;
             };
             let before = self.progress.remove(&process).unwrap_or_default();
+            self.kept_copies.check(&before, &progress, |group| {
+                let (map, me) = (node.map()?, progress.first()?.id.node);
+                let placement = map.placement(group.shard()?)?;
+                placement.voters.contains(&me).then_some(placement.epoch)
+            })?;
             for replica in progress.iter().filter(|now| !before.contains(now)) {
                 self.persistent_state.check(replica)?;
                 if let Some(shard) = replica.group.shard() {

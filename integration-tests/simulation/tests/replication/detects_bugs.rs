@@ -22,8 +22,9 @@ use trandb_engine::{
     ResolveScope, Shard, ShardId, TransactionId,
 };
 use trandb_simulation::{
-    AdminAction, AtomicCommitment, ElectionSafety, HonestStatus, KnownVoters, LogMatching,
-    PersistentState, RequestedSettings, StateMachineSafety, UniqueNodeIds, find_orphaned_locks,
+    AdminAction, AtomicCommitment, ElectionSafety, HonestStatus, KeptCopies, KnownVoters,
+    LogMatching, PersistentState, RequestedSettings, StateMachineSafety, UniqueNodeIds,
+    find_orphaned_locks,
     ledger::{self, Action, Ledger},
 };
 
@@ -105,6 +106,31 @@ fn detects_a_well_node_that_cannot_write() {
     assert!(write(true, 9).is_err());
     assert_eq!(write(false, 10), Ok(()));
     assert_eq!(write(true, 11), Ok(()));
+}
+
+#[test]
+fn detects_a_copy_that_is_deleted_too_early() {
+    let replica = |node, epoch, applied: Option<u64>| Progress {
+        installed_snapshots: 0,
+        group: GROUP,
+        epoch,
+        id: ReplicaId::first(NodeId(node)),
+        term: 1,
+        is_leader: false,
+        membership: None,
+        last_index: applied,
+        last_applied: applied.map(|index| position(1, index)),
+    };
+    let (mut invariant, next) = (KeptCopies::default(), EPOCH.next());
+    let mut allows = |node, now: &[Progress], placed_in| {
+        let before = [replica(node, EPOCH, Some(7))];
+        invariant.check(&before, now, |_| placed_in).is_ok()
+    };
+    assert!(allows(2, &[], Some(next)), "the epoch may have begun empty");
+    assert!(allows(1, &[replica(1, next, Some(8))], Some(next)));
+    assert!(allows(2, &[], None));
+    assert!(!allows(2, &[], Some(next)));
+    assert!(!allows(2, &[replica(2, next, None)], Some(next)));
 }
 
 #[test]

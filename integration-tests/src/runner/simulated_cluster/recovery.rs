@@ -66,6 +66,10 @@ impl Simulation<'_> {
         if can_recover {
             self.forgive_what_the_survivors_lack();
             let recovered = self.repeat_recovery(host)?;
+            if survivors.len() > 1 && !recovered.is_empty() && self.may_survive_alone(host) {
+                self.context.instrumentation.tally.count("survivor died");
+                return self.recover(host, host);
+            }
             self.pause(STORED_MS)?;
             let version = self.newest_map().map(|map| map.protocol());
             if !recovered.is_empty() && version < Some(CLUSTER_EPOCHS) {
@@ -85,6 +89,15 @@ impl Simulation<'_> {
         }
         self.end_loss();
         Ok(can_recover)
+    }
+
+    /// Whether the other survivor of a recovery dies at once. The node of `host` must know that whole recovery.
+    fn may_survive_alone(&self, host: usize) -> bool {
+        let deployment = self.context.scenario.deployment();
+        let own = self.cluster.lock().node(host).and_then(Node::map);
+        deployment.is_some_and(|it| it.loses_a_survivor)
+            && self.can_survive(host)
+            && own.map(|it| it.cluster_epoch()) == self.newest_map().map(|it| it.cluster_epoch())
     }
 
     /// Whether a host runs a member that has stored the cluster's map.
@@ -120,7 +133,7 @@ impl Simulation<'_> {
         self.operator.ledger.forgive(|key| {
             let key = Key::new(key).expect("legal");
             let values = cluster.nodes().filter_map(|(_, node)| value_at(node, &key));
-            values.max().unwrap_or(0)
+            values.max().map_or(0, |(_, value)| value)
         });
     }
 
@@ -284,15 +297,16 @@ impl Simulation<'_> {
     }
 }
 
-/// The value of a counter in the node's replica, unless that replica is outdated.
-fn value_at(node: &Node, key: &Key) -> Option<u64> {
+/// The epoch of the node's replica of a counter, and its value there. A recovery prefers the latest epoch.
+fn value_at(node: &Node, key: &Key) -> Option<(Epoch, u64)> {
     let map = node.map()?;
     let shard = route(key, map.layout());
-    let read = node.replica(shard, |status, state| {
-        (status.epoch >= map.shard_epoch(shard)).then(|| state.read(key))
-    });
-    let ReadReply::Done(found) = read?? else {
-        return None;
+    let (epoch, read) = node.replica(shard, |status, state| (status.epoch, state.read(key)))?;
+    let value = match read {
+        ReadReply::Done(Some(found)) => {
+            str::from_utf8(found.value.as_bytes()).ok()?.parse().ok()?
+        }
+        _ => 0,
     };
-    str::from_utf8(found?.value.as_bytes()).ok()?.parse().ok()
+    (epoch >= map.shard_origin(shard)).then_some((epoch, value))
 }

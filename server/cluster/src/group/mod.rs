@@ -55,6 +55,7 @@ mod status;
 pub use crate::codec::InvalidRecord;
 pub use error::{ChangeError, ProposeError, ReadError};
 pub use raft::Progress;
+pub(crate) use raft::Succession;
 pub use raft::{
     GroupStore, Leadership, RaftGroup, Replay, ReplayError, ReplicaState, Settings, SlotState,
     SnapshotPermits, Voter, store_first_replica, store_unused_slot, target_created,

@@ -287,7 +287,7 @@ impl MemberBuilder {
             .collect();
         let members_group = match stored.members_group.replica {
             Some(replica) => factory.resume_members_group(replica).await?,
-            None => factory.start_members_group(Epoch::FIRST, node).await?,
+            None => factory.start_members_group(node).await?,
         };
         // Every initial member sets the same voters before it answers any message of the groups.
         // That is as if each log began with this membership. Other nodes get their replicas when

@@ -20,10 +20,7 @@ use super::{
     },
     peer_request::{ForwardedRequest, PeerRequest, TracedResult},
     recovery::{begin_members_epoch, may_serve, replica_summaries},
-    replicas::{
-        consistency::fingerprints, creation::find_or_create_replica, retirement::check_membership,
-        slot::Lookup,
-    },
+    replicas::{consistency::fingerprints, creation::deliver, retirement::check_membership},
     reply_encoder::ReplyEncoder,
     requests::{
         local_replicas::LocalReplicas,
@@ -34,7 +31,7 @@ use super::{
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
-    group::{Group as _, Restart, target_created},
+    group::Restart,
     ids::{Epoch, GroupId, NodeId},
     peer::PeerFilter as _,
     transport::{Handler, Refusal, Request},
@@ -77,18 +74,15 @@ impl Handler for RequestHandler {
             )
             .await;
         }
-        let groups = &member.groups;
+        let (groups, creations) = (&member.groups, &member.creations);
+        // Boxed, since a message of Raft takes much more memory than a client's request.
         if request.group == GroupId::MEMBERS {
-            let created = target_created(&request).ok_or(Refusal::Malformed)?;
-            return match groups.members_group.look_up(request.epoch, created)? {
-                Lookup::Found(members_group) => Box::pin(members_group.handle(from, request)).await,
-                Lookup::New => Err(Refusal::UnknownGroup),
-            };
+            let slot = &groups.members_group;
+            return Box::pin(deliver(groups, creations, slot, from, request)).await;
         }
-        let shard = request.group.shard().ok_or(Refusal::UnknownGroup)?;
-        let replica = find_or_create_replica(groups, &member.creations, shard, &request).await?;
-        // Boxed, since it takes much more memory than a client's request.
-        Box::pin(replica.handle(from, request)).await
+        let slot = request.group.shard().and_then(|shard| groups.slot(shard));
+        let slot = slot.ok_or(Refusal::UnknownGroup)?;
+        Box::pin(deliver(groups, creations, slot, from, request)).await
     }
 }
 

@@ -429,30 +429,38 @@ async fn execute<S: Shards>(
     {
         reply = Ok(Some(second));
     }
+    let failed = |error| (failure_input(call, error), Some(error));
     match reply {
         Ok(Some(reply)) => (Input::Replied { call, reply }, None),
         Ok(None) => {
             let failure = SendFailure::TurnedAway;
             (Input::Failed { call, failure }, None)
         }
-        // An earlier copy of the request is in the log. The coordinator then asks for its outcome, which needs no value.
-        Err(ShardError::DiskFull) if Box::pin(is_repeat(&*shards, shard, &command)).await => {
-            let failure = SendFailure::Unknown;
-            (Input::Failed { call, failure }, None)
-        }
-        Err(error) => (failure_input(call, error), Some(error)),
+        Err(ShardError::DiskFull) => match Box::pin(is_repeat(&*shards, shard, &command)).await {
+            // An earlier copy is in the log. The coordinator then asks for its outcome, which needs no value.
+            Ok(true) => (failure_input(call, ShardError::Unknown), None),
+            Ok(false) => failed(ShardError::DiskFull),
+            Err(_) => failed(ShardError::Unavailable),
+        },
+        Err(error) => failed(error),
     }
 }
 
 /// Whether `command` is the `Commit` of a transaction that `home` has already decided.
-async fn is_repeat(shards: &impl Shards, home: ShardId, command: &Command) -> bool {
-    let Command::Commit(commit) = command.unstamped() else {
-        return false;
+async fn is_repeat(
+    shards: &impl Shards,
+    home: ShardId,
+    command: &Command,
+) -> Result<bool, ShardError> {
+    let transaction = match command.unstamped() {
+        Command::Commit(commit) if commit.retain_outcome => commit.transaction,
+        _ => return Ok(false),
     };
     let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
-    let status = shards.transaction_status(home, commit.transaction, deadline);
-    commit.retain_outcome
-        && matches!(status.await, Ok(Some(status)) if status != TransactionStatus::InProgress)
+    let status = shards
+        .transaction_status(home, transaction, deadline)
+        .await?;
+    Ok(status.is_some_and(|status| status != TransactionStatus::InProgress))
 }
 
 fn failure_input(call: Call, error: ShardError) -> Input {

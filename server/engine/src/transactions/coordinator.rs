@@ -612,6 +612,12 @@ impl Coordinator {
     fn finish_undecided(&mut self, reason: &AbortReason, cause: NotCommittedReason) -> Vec<Effect> {
         let outcome = match reason {
             _ if self.commit_in_log => TransactionOutcome::Unknown,
+            // The home may have the outcome of an earlier copy, which a full disk or memory must not hide (I23).
+            _ if self.transaction.retain_outcome
+                && cause == NotCommittedReason::ShardUnavailable =>
+            {
+                TransactionOutcome::NotCommitted(cause)
+            }
             AbortReason::Unavailable(reason) => TransactionOutcome::NotCommitted(*reason),
             _ => TransactionOutcome::NotCommitted(cause),
         };

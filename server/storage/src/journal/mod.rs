@@ -331,8 +331,8 @@ impl Journal {
         self.shared.disk_state()
     }
 
-    /// Fails the journal, because a snapshot that later records depend on was not written.
-    pub fn fail(&self, cause: SnapshotError) {
+    /// Fails the journal, because a snapshot that later records depend on is unusable.
+    pub fn fail(&self, cause: impl std::error::Error + Send + Sync + 'static) {
         self.shared
             .fail("write", "snapshots", std::io::Error::other(cause));
     }

@@ -27,5 +27,6 @@ mod resharding;
 mod sessions;
 mod snapshots;
 mod stale_reads;
+mod successors;
 mod time;
 mod upgrade;

@@ -84,6 +84,7 @@ mod snapshot_writer;
 mod stale_state;
 mod state_machine_store;
 mod status;
+mod successor;
 mod types;
 mod urgency;
 
@@ -98,6 +99,7 @@ pub use replica_state::ReplicaState;
 pub use settings::Settings;
 pub use snapshot_permits::SnapshotPermits;
 pub use status::Progress;
+pub(crate) use successor::Succession;
 
 type Raft<S> = openraft::Raft<TypeConfig<S>, StateMachineStore<S>>;
 
@@ -144,6 +146,8 @@ struct Inner<S: StateMachine> {
     membership_lock: Mutex<()>,
     /// Held while a snapshot is installed.
     install_lock: Arc<Mutex<()>>,
+    /// Whether Raft was stopped for a [successor].
+    suspended: AtomicBool,
     shut_down: AtomicBool,
 }
 
@@ -297,6 +301,7 @@ impl<S: StateMachine> RaftGroup<S> {
             lease,
             membership_lock: Mutex::new(()),
             install_lock: Arc::default(),
+            suspended: AtomicBool::new(false),
             shut_down: AtomicBool::new(false),
         });
         task::spawn(batcher);
@@ -394,16 +399,14 @@ impl<S: StateMachine> RaftGroup<S> {
 
     /// Whether this replica has ever had a log entry.
     pub fn has_log(&self) -> bool {
-        self.inner
-            .raft
-            .metrics()
-            .borrow_watched()
-            .last_log_index
-            .is_some()
+        self.last_position().is_some()
     }
 
-    /// Why this replica has stopped; `None` while it runs.
+    /// Why this replica has stopped; `None` while it runs or awaits its successor.
     pub fn stop_reason(&self) -> Option<String> {
+        if self.inner.suspended.load(Ordering::SeqCst) {
+            return None;
+        }
         let mut metrics = self.inner.raft.metrics();
         if let Err(error) = &metrics.borrow_watched().running_state {
             return Some(error.to_string());

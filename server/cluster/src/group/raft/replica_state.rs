@@ -15,7 +15,7 @@ use super::{
     log::Log,
     settings::Settings,
     state_machine_store::StateMachineStore,
-    types::{EntryOf, log_id},
+    types::{EntryOf, SnapshotMeta, VoteOf, log_id},
 };
 
 /// The log and the state from which a replica starts.
@@ -40,6 +40,17 @@ impl<S: StateMachine> ReplicaState<S> {
                 settings.log_pinned_bytes_max,
             ),
             machine: StateMachineStore::new(state),
+        }
+    }
+
+    /// Lets the empty log of a new replica continue after the snapshot that its state comes from.
+    pub(super) fn continue_from(&self, snapshot: &SnapshotMeta, vote: Option<VoteOf>) {
+        self.machine.set_applied(snapshot);
+        if let Some(last) = snapshot.last_log_id {
+            self.log.purge_through(last);
+        }
+        if let Some(vote) = vote {
+            self.log.replay_vote(vote);
         }
     }
 

@@ -20,7 +20,7 @@ use super::{
     Inner,
     failover::Ballot,
     rpc::{AppendResponse, RaftRequest, TransferError, VoteRequest, VoteResponse, shutting_down},
-    snapshot_receiver::receive_chunk,
+    snapshot_receiver::{can_receive, receive_chunk},
     types::TypeConfig,
 };
 
@@ -52,11 +52,7 @@ pub(super) async fn handle_rpc<S: StateMachine>(
                     .map_err(|error| TransferError::new(&error)),
             )
         }
-        RaftRequest::CanReceiveSnapshot => {
-            // A new snapshot of this group would replace the current one and reuse its permit.
-            let is_receiving = inner.incoming_snapshot.lock().await.is_some();
-            encode(&(is_receiving || inner.snapshot_permits.try_acquire_receive().is_some()))
-        }
+        RaftRequest::CanReceiveSnapshot => encode(&can_receive(inner).await),
         // Boxed because it is rare: its future would enlarge that of every request.
         RaftRequest::SnapshotChunk(header) => {
             // The leader counts an installed snapshot as an acknowledgement of the time at which it began.

@@ -20,14 +20,18 @@ use trandb_database::{ceiling::Pressure, task::run_blocking};
 
 use super::{
     Inner,
-    disk::store::SnapshotFile,
+    disk::{
+        record::{Applied, ReplicaHeader},
+        store::SnapshotFile,
+    },
     rpc::{ChunkHeader, ChunkResponse, Vote, shutting_down},
     snapshot_permits::SnapshotPermit,
     state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
     types::{SnapshotMeta, TypeConfig, VoteOf, position},
 };
 use crate::{
-    group::{Role, StateMachine},
+    group::{ReplicaId, StateMachine},
+    ids::Epoch,
     limits::SNAPSHOT_IDLE_TIMEOUT,
     transport::Refusal,
 };
@@ -35,11 +39,41 @@ use crate::{
 /// Interval between two checks for a stalled snapshot.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The replica that a snapshot is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Addressee {
+    /// The receiving replica itself.
+    Receiver,
+    /// Its [successor](super::successor).
+    Successor(Epoch, ReplicaId),
+}
+
+/// The result of a chunk.
+pub(super) enum Receipt {
+    /// The sender gets this response.
+    Unfinished(ChunkResponse),
+    /// It was the last one. The snapshot waits for [`take_whole`].
+    Whole,
+}
+
+/// A snapshot that has arrived, and is not installed yet.
+pub(super) struct WholeSnapshot<S: StateMachine> {
+    pub(super) vote: VoteOf,
+    pub(super) meta: SnapshotMeta,
+    pub(super) received: ReceivedState<S>,
+    /// Accounts for the memory of the state.
+    _restorer: S::Restorer,
+    _permit: SnapshotPermit,
+}
+
 /// A snapshot that is being received. A new snapshot replaces the current one.
 pub(super) struct IncomingSnapshot<S: StateMachine> {
+    to: Addressee,
     vote: VoteOf,
     meta: SnapshotMeta,
     restorer: S::Restorer,
+    /// The result of the restorer, after the last chunk.
+    state: Option<Box<S>>,
     file: Option<SnapshotFile>,
     /// Whether only the file has the whole state.
     is_skimming: bool,
@@ -47,7 +81,7 @@ pub(super) struct IncomingSnapshot<S: StateMachine> {
     next_chunk: u64,
     /// The arrival time of the last chunk.
     last_chunk_at: Instant,
-    _permit: SnapshotPermit,
+    permit: SnapshotPermit,
 }
 
 /// The time for which a failure is reported. The leader tries again meanwhile, if the replica is still wanted.
@@ -70,30 +104,44 @@ impl ReceiveFailure {
 
 impl<S: StateMachine> IncomingSnapshot<S> {
     /// Returns `None` if the node is busy with another snapshot, or cannot write this one.
-    async fn begin(inner: &Inner<S>, header: &ChunkHeader) -> Option<Self> {
+    async fn begin(inner: &Inner<S>, to: Addressee, header: &ChunkHeader) -> Option<Self> {
         let permit = inner.snapshot_permits.try_acquire_receive()?;
         let mut file = None;
         if let Some(store) = inner.log.store() {
             let lock = store
                 .try_lock_snapshots()
                 .filter(|_| !inner.is_shut_down())?;
-            let begun = store.begin_snapshot(lock, inner.log.snapshot_header(store, &header.meta));
-            let begun = begun
-                .await
-                .inspect_err(|error| note_failure(inner, error.to_string()));
+            let begun = match to {
+                Addressee::Receiver => {
+                    let replica = inner.log.snapshot_header(store, &header.meta);
+                    store.begin_snapshot(lock, replica).await
+                }
+                Addressee::Successor(epoch, id) => {
+                    let successor = ReplicaHeader {
+                        applied: Applied::new(&header.meta),
+                        vote: Some(header.vote.into()),
+                        abstains: false,
+                        entries: Vec::new(),
+                    };
+                    store.begin_successor(lock, (epoch, id), successor).await
+                }
+            };
+            let begun = begun.inspect_err(|error| note_failure(inner, error.to_string()));
             file.insert(begun.ok()?).mark_as_received();
         }
         Some(Self {
+            to,
             vote: header.vote,
             meta: header.meta.clone(),
             restorer: inner
                 .state_machine
                 .with(|applied| applied.state.begin_restore()),
+            state: None,
             file,
             is_skimming: false,
             next_chunk: 0,
             last_chunk_at: Instant::now(),
-            _permit: permit,
+            permit,
         })
     }
 
@@ -112,37 +160,72 @@ impl<S: StateMachine> IncomingSnapshot<S> {
         self.file.is_none() && old.with(|old| old.state.leaves_no_room_for(&self.restorer))
     }
 
-    fn expects(&self, header: &ChunkHeader) -> bool {
-        (self.vote, &self.meta, self.next_chunk) == (header.vote, &header.meta, header.number)
+    fn expects(&self, to: Addressee, header: &ChunkHeader) -> bool {
+        self.to == to
+            && (self.vote, &self.meta, self.next_chunk)
+                == (header.vote, &header.meta, header.number)
     }
 }
 
+/// Whether the node can receive a snapshot of this group. It would replace the current one and reuse its permit.
+pub(super) async fn can_receive<S: StateMachine>(inner: &Inner<S>) -> bool {
+    let is_receiving = inner.incoming_snapshot.lock().await.is_some();
+    is_receiving || inner.snapshot_permits.try_acquire_receive().is_some()
+}
+
+/// Receives a chunk for the replica itself, and installs the snapshot after the last one.
 pub(super) async fn receive_chunk<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     header: ChunkHeader,
     chunk: Bytes,
 ) -> Result<ChunkResponse, Refusal> {
+    if inner.own_replacement.is_open() {
+        return Ok(ChunkResponse::LacksMemory);
+    }
+    let to = Addressee::Receiver;
+    if let Receipt::Unfinished(response) = add_chunk(inner, to, header, chunk).await {
+        return Ok(response);
+    }
+    let Some(whole) = take_whole(inner, to).await else {
+        return Ok(ChunkResponse::Rejected);
+    };
+    let snapshot = Snapshot::<S> {
+        meta: whole.meta,
+        snapshot: Some(whole.received),
+    };
+    let response = install_snapshot(inner, whole.vote, snapshot).await?;
+    *inner.receive_failure.last() = None;
+    inner.own_replacement.reset();
+    Ok(ChunkResponse::Finished(Vote(response.vote)))
+}
+
+/// Adds a chunk to the incoming snapshot, or begins one with it.
+pub(super) async fn add_chunk<S: StateMachine>(
+    inner: &Inner<S>,
+    to: Addressee,
+    header: ChunkHeader,
+    chunk: Bytes,
+) -> Receipt {
     // openraft assumes that a snapshot never ends in a later term than its sender's. The sender's
     // state may have advanced while it waited for its permit.
     let last = header.meta.last_log_id.as_ref().map(position);
     if last.is_some_and(|last| last.term > header.vote.leader_id.term) {
-        return Ok(ChunkResponse::Rejected);
-    }
-    if inner.own_replacement.is_open() {
-        return Ok(ChunkResponse::LacksMemory);
+        return Receipt::Unfinished(ChunkResponse::Rejected);
     }
     let mut incoming = inner.incoming_snapshot.lock().await;
     if header.number == 0 {
         // Releases the permit before it is acquired again.
         *incoming = None;
-        *incoming = IncomingSnapshot::begin(inner, &header).await;
+        *incoming = IncomingSnapshot::begin(inner, to, &header).await;
         if incoming.is_some() {
             inner.snapshot_started.notify_one();
         }
     }
-    let expected = incoming.take().filter(|incoming| incoming.expects(&header));
+    let expected = incoming
+        .take()
+        .filter(|incoming| incoming.expects(to, &header));
     let Some(mut receiving) = expected else {
-        return Ok(ChunkResponse::Rejected);
+        return Receipt::Unfinished(ChunkResponse::Rejected);
     };
     let old = inner.state_machine.clone();
     let (mut receiving, restored) = run_blocking(move || {
@@ -150,48 +233,61 @@ pub(super) async fn receive_chunk<S: StateMachine>(
         (receiving, restored)
     })
     .await;
-    let state = match restored {
-        Ok(Some(state)) => state,
-        Ok(None) if receiving.lacks_room(&inner.state_machine) && inner.own_replacement.begin() => {
+    let may_be_replaced = || to != Addressee::Receiver || inner.own_replacement.begin();
+    let response = match restored {
+        Ok(None) if receiving.lacks_room(&inner.state_machine) && may_be_replaced() => {
             tracing::info!(group = %inner.group, "a copy does not fit beside this replica, which asks to be replaced");
-            // Dropping millions of entries takes a while.
-            run_blocking(move || drop(receiving)).await;
-            return Ok(ChunkResponse::LacksMemory);
+            ChunkResponse::LacksMemory
         }
         Ok(None) if inner.log.ceiling().pressure() == Pressure::Critical => {
             note_failure(
                 inner,
                 "the copy does not fit below the memory ceiling".to_owned(),
             );
-            run_blocking(move || drop(receiving)).await;
-            return Ok(ChunkResponse::Rejected);
+            ChunkResponse::Rejected
         }
-        Ok(None) => {
+        Ok(state) => {
+            let receipt = match state {
+                Some(_) => Receipt::Whole,
+                None => Receipt::Unfinished(ChunkResponse::Continue),
+            };
+            receiving.state = state.map(Box::new);
             receiving.next_chunk += 1;
             receiving.last_chunk_at = Instant::now();
             *incoming = Some(receiving);
-            return Ok(ChunkResponse::Continue);
+            return receipt;
         }
         Err(error) => {
             note_failure(inner, error);
-            return Ok(ChunkResponse::Rejected);
+            ChunkResponse::Rejected
         }
     };
-    let snapshot = Snapshot::<S> {
-        meta: header.meta,
-        snapshot: Some(ReceivedState {
-            state: Box::new(state),
-            file: receiving.file.take().map(Box::new),
-            is_hollow: receiving.is_skimming,
-        }),
-    };
-    let response = install_snapshot(inner, header.vote, snapshot).await?;
-    *inner.receive_failure.last() = None;
-    inner.own_replacement.reset();
-    Ok(ChunkResponse::Finished(Vote(response.vote)))
+    // Dropping millions of entries takes a while.
+    run_blocking(move || drop(receiving)).await;
+    Receipt::Unfinished(response)
 }
 
-fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
+/// Takes the whole snapshot for `to`, unless it was dropped or replaced since its last chunk.
+pub(super) async fn take_whole<S: StateMachine>(
+    inner: &Inner<S>,
+    to: Addressee,
+) -> Option<WholeSnapshot<S>> {
+    let is_whole = |it: &mut IncomingSnapshot<S>| it.to == to && it.state.is_some();
+    let whole = inner.incoming_snapshot.lock().await.take_if(is_whole)?;
+    Some(WholeSnapshot {
+        vote: whole.vote,
+        meta: whole.meta,
+        received: ReceivedState {
+            state: whole.state?,
+            file: whole.file.map(Box::new),
+            is_hollow: whole.is_skimming,
+        },
+        _restorer: whole.restorer,
+        _permit: whole.permit,
+    })
+}
+
+pub(super) fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
     tracing::warn!(group = %inner.group, %error, "cannot receive a snapshot");
     *inner.receive_failure.last() = Some((error, Instant::now()));
 }
@@ -229,7 +325,7 @@ async fn install_snapshot<S: StateMachine>(
 /// Drops snapshots that have stalled or whose senders have been deposed, until the replica stops.
 /// Their partial state takes memory, and their permit blocks other replicas.
 pub(super) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>) {
-    while inner.status().role != Role::Stopped {
+    while !inner.is_shut_down() {
         inner.snapshot_started.notified().await;
         loop {
             sleep(STALL_CHECK_INTERVAL).await;
@@ -237,7 +333,8 @@ pub(super) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>
             let Some(receiving) = &*incoming else {
                 break;
             };
-            let is_deposed = inner.log.term() > receiving.vote.leader_id.term;
+            let is_deposed = receiving.to == Addressee::Receiver
+                && inner.log.term() > receiving.vote.leader_id.term;
             if is_deposed || receiving.last_chunk_at.elapsed() > SNAPSHOT_IDLE_TIMEOUT {
                 *incoming = None;
             }

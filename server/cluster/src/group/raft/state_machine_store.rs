@@ -25,7 +25,7 @@ use trandb_database::task::run_blocking;
 use trandb_engine::Limit;
 
 use super::{
-    disk::store::SnapshotFile,
+    disk::store::{SnapshotFile, SnapshotName},
     fingerprints::FingerprintHistory,
     types::{EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -207,6 +207,13 @@ impl<S: StateMachine> StateMachineStore<S> {
         Ok(())
     }
 
+    /// Replaces the state by a `hollow` one, and then uses its memory to read the state in a `file`.
+    pub(super) async fn restore_instead(&self, hollow: S, file: SnapshotName) -> io::Result<S> {
+        self.replace_state(hollow, None).await?;
+        let restorer = self.with(|applied| applied.state.begin_restore());
+        run_blocking(move || file.restore(restorer)).await
+    }
+
     /// Rejects all further updates by this replica, including those in progress.
     pub(super) fn detach(&self) {
         let _ = self.update(|applied| {
@@ -295,10 +302,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
         };
         let mut state = *state;
         if let Some(name) = name {
-            // The old state goes before the new one takes its memory.
-            self.replace_state(state, None).await?;
-            let restorer = self.with(|applied| applied.state.begin_restore());
-            state = run_blocking(move || name.restore(restorer)).await?;
+            state = self.restore_instead(state, name).await?;
         }
         self.replace_state(state, Some(meta)).await?;
         self.update(|applied| applied.installed_snapshots += 1)

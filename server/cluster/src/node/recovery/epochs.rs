@@ -1,4 +1,7 @@
-//! Moves the replicas of this node to the current epochs of their groups.
+//! Restarts the groups whose survivor is this node, and moves its empty slots to the current epochs.
+//!
+//! The other outdated replicas stay until they are [succeeded](crate::node::replicas::creation) or
+//! [retired](crate::node::replicas::retirement).
 
 use std::{sync::Arc, time::Duration};
 
@@ -46,7 +49,7 @@ pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Resta
     }) == (epoch, groups.node)
 }
 
-/// Moves the replicas of this node to the current epochs of their groups, until the node stops.
+/// Follows the epochs of the cluster map, until the node stops.
 pub(in crate::node) struct EpochFollower {
     pub(in crate::node) groups: Arc<Groups>,
     pub(in crate::node) factory: Arc<ReplicaFactory>,
@@ -55,46 +58,48 @@ pub(in crate::node) struct EpochFollower {
 
 impl EpochFollower {
     pub(in crate::node) async fn run(self) {
+        let mut known = Vec::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             self.groups.follow_map();
-            self.update_members_group().await;
-            let pending = pending_epochs(&self.groups);
-            let own = pending
-                .iter()
-                .filter(|(.., survivor)| *survivor == self.groups.node);
-            let groups = group_list(own.map(|(shard, ..)| GroupId::of_shard(*shard)));
-            if !groups.is_empty() {
-                tracing::error!(
-                    groups,
-                    "a group has lost its majority: restarting it from this node's replica"
-                );
+            if let Some(restart) = self.groups.requested_restart.send_replace(None) {
+                self.restart_members_group(restart).await;
             }
-            let mut discarded = Vec::new();
-            for (shard, slot, epoch, survivor) in pending {
-                let has_data = || slot.replica().is_some_and(|replica| replica.has_log());
+            let pending = pending_epochs(&self.groups);
+            self.log_recoveries(pending.iter().filter(|it| !known.contains(*it)));
+            for &(shard, epoch, survivor) in &pending {
+                let Some(slot) = self.groups.slot(shard) else {
+                    continue;
+                };
                 if survivor == self.groups.node {
                     self.restart_shard(shard, slot, epoch).await;
-                } else if slot.latest_peer_epoch() >= epoch || !has_data() {
-                    discarded.extend(slot.replica().map(|_| GroupId::of_shard(shard)));
-                    self.discard_shard_replica(shard, slot, epoch).await;
+                } else if !has_data(slot) {
+                    self.advance_empty_slot(shard, slot, epoch).await;
                 }
             }
-            if !discarded.is_empty() {
-                tracing::warn!(
-                    groups = group_list(discarded),
-                    "another node has restarted a group"
-                );
-            }
+            known = pending;
         }
     }
 
-    async fn update_members_group(&self) {
-        if let Some(restart) = self.groups.requested_restart.send_replace(None) {
-            self.restart_members_group(restart).await;
+    fn log_recoveries<'a>(&self, new: impl Iterator<Item = &'a PendingEpoch>) {
+        let (mut own, mut others) = (Vec::new(), Vec::new());
+        for &(shard, _, survivor) in new {
+            if survivor == self.groups.node {
+                own.push(GroupId::of_shard(shard));
+            } else if survivor != NodeId::NONE && self.groups.slot(shard).is_some_and(has_data) {
+                others.push(GroupId::of_shard(shard));
+            }
         }
-        let latest = self.groups.members_group.latest_peer_epoch();
-        if latest > self.groups.members_group().epoch() {
-            self.discard_members_replica(latest).await;
+        if !own.is_empty() {
+            tracing::error!(
+                groups = group_list(own),
+                "a group has lost its majority: restarting it from this node's replica"
+            );
+        }
+        if !others.is_empty() {
+            tracing::warn!(
+                groups = group_list(others),
+                "another node has restarted a group"
+            );
         }
     }
 
@@ -112,22 +117,6 @@ impl EpochFollower {
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
         let new = factory.restart_as_sole_voter(&old, restart, addr, &factory.plan);
         install(&fence, restart.epoch, new.await);
-    }
-
-    /// Replaces the replica of the members group after another node has restarted the group. The map
-    /// stays available meanwhile.
-    async fn discard_members_replica(&self, epoch: Epoch) {
-        let groups = &self.groups;
-        let fence = groups.members_group.fence().await;
-        let old = groups.members_group();
-        if old.epoch() >= epoch {
-            return;
-        }
-        tracing::warn!(groups = %GroupId::MEMBERS, "another node has restarted a group");
-        groups.adopt_map(groups.map(Clone::clone));
-        old.shutdown().await;
-        let new = self.factory.start_members_group(epoch, groups.node).await;
-        install(&fence, epoch, new);
     }
 
     /// Restarts a shard with this node as its only voter.
@@ -169,15 +158,10 @@ impl EpochFollower {
         Ok(new)
     }
 
-    /// Deletes the replica of a shard that another node has restarted.
-    async fn discard_shard_replica(
-        &self,
-        shard: ShardId,
-        slot: &ReplicaSlot<Replica>,
-        epoch: Epoch,
-    ) {
+    /// Moves a slot without data to the epoch in which another node has restarted its shard.
+    async fn advance_empty_slot(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
         let fence = slot.fence().await;
-        if slot.epoch() >= epoch {
+        if slot.epoch() >= epoch || has_data(slot) {
             return;
         }
         let old = slot.replica();
@@ -204,13 +188,19 @@ fn install<S: StateMachine>(
     }
 }
 
-/// The shards whose slots are behind the cluster map, each with its epoch and survivor.
-fn pending_epochs(groups: &Groups) -> Vec<(ShardId, &ReplicaSlot<Replica>, Epoch, NodeId)> {
+fn has_data(slot: &ReplicaSlot<Replica>) -> bool {
+    slot.replica().is_some_and(|replica| replica.has_log())
+}
+
+/// A shard whose slot is behind the cluster map, with its epoch and survivor there.
+type PendingEpoch = (ShardId, Epoch, NodeId);
+
+fn pending_epochs(groups: &Groups) -> Vec<PendingEpoch> {
     groups.map(|map| {
         let shards = groups.shards().filter_map(|(shard, slot)| {
             let placement = map.placement(shard)?;
             let is_behind = slot.epoch() < placement.epoch;
-            is_behind.then_some((shard, slot, placement.epoch, placement.survivor))
+            is_behind.then_some((shard, placement.epoch, placement.survivor))
         });
         shards.collect()
     })

@@ -13,9 +13,8 @@
 //!    recoveries into the same epoch only one succeeds.
 //! 3. [`EpochFollower`]: the survivor applies its whole log and becomes the group's only voter. The
 //!    reconciler then adds new voters.
-//! 4. The replicas of the old epoch serve nothing once their nodes have the new map. They are discarded
-//!    when a leader of the new epoch sends a message, or confirms that they are no members. Until then
-//!    they might still be needed.
+//! 4. The replicas of the old epoch serve nothing once their nodes have the new map. A further recovery may need
+//!    them. So each stays until its node has the whole new state, or the shard is rebuilt on other nodes.
 //!
 //! The state of the members group is the map itself. So it restarts without step 2, and only by an
 //! operator.
@@ -30,9 +29,8 @@
 //! a node learns with the map. A replica counts only in the epoch that the map has for its group, and a group that the
 //! recovered map lacks can only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
 //! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count.
-//! Forwarded requests and records of splits name the cluster's epoch, and are refused in any other one. An outdated
-//! replica is deleted once the cluster goes on without it. Recoveries that know nothing of each other may choose the
-//! same epochs, so their nodes [refuse each other](crate::timeline).
+//! Forwarded requests and records of splits name the cluster's epoch, and are refused in any other one. Recoveries that
+//! know nothing of each other may choose the same epochs, so their nodes [refuse each other](crate::timeline).
 //!
 //! # The version of the protocol
 //!
@@ -85,5 +83,5 @@ pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
 pub(super) use quarantine::Quarantine;
 pub(super) use summaries::{
-    has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
+    has_removed_voter, is_led_elsewhere, is_rebuilt, leaders_log_ends, replica_summaries,
 };

@@ -1,11 +1,12 @@
 //! Creates the replicas that leaders add to this node.
 //!
-//! A leader adds a replica to its group's membership and then sends it the log. The first message
-//! creates the replica. A separate task does so, because the handler of the message may be dropped
-//! halfway, and a slot must not keep a replica that has stopped.
+//! A leader adds a replica to its group's membership and then sends it the log. The first message creates the replica.
+//! If the slot holds a replica of an earlier epoch, the last chunk of the snapshot does. A separate task does the work,
+//! because the handler of the message may be dropped halfway, and a slot must not keep a replica that has stopped.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use trandb_engine::ShardId;
 
@@ -13,11 +14,14 @@ use super::{
     factory::ReplicaFactory,
     groups::Groups,
     replica::{Replica, delete_replica},
-    slot::Lookup,
+    slot::{Lookup, ReplicaSlot},
 };
 use crate::{
-    group::{LogPosition, RaftGroup, ReplicaId, target_created},
-    ids::{Epoch, NodeId},
+    group::{
+        ChangeError, Group as _, RaftGroup, ReplicaId, ReplicaState, StateMachine, Succession,
+        target_created,
+    },
+    ids::{Epoch, GroupId, NodeId},
     limits::PENDING_CREATIONS_MAX,
     node::lifecycle::Lifecycle,
     transport::{Refusal, Request},
@@ -25,11 +29,19 @@ use crate::{
 
 /// A message that waits for the creation of its replica.
 pub(crate) struct CreationRequest {
-    shard: ShardId,
+    group: GroupId,
     epoch: Epoch,
-    /// See [`ReplicaId::created`].
-    created: LogPosition,
-    replica: oneshot::Sender<Result<RaftGroup<Replica>, Refusal>>,
+    id: ReplicaId,
+    source: Source,
+    done: oneshot::Sender<Result<(), Refusal>>,
+}
+
+/// The first state of a new replica.
+#[derive(Clone, Copy)]
+enum Source {
+    Empty,
+    /// The snapshot that the slot's replica has received for its successor.
+    Received,
 }
 
 /// Queue of the [`ReplicaCreator`].
@@ -40,33 +52,58 @@ pub(crate) fn channel() -> (CreationSender, mpsc::Receiver<CreationRequest>) {
     mpsc::channel(PENDING_CREATIONS_MAX)
 }
 
-/// Finds the replica of `shard` that a message is addressed to. Waits for its creation if a leader
-/// has just added it.
+/// Delivers a message of the node `from` to the replica that it is addressed to. Creates that replica if a leader has
+/// just added it.
 ///
 /// # Errors
 ///
 /// This node does not hold that replica, or no longer.
-pub(crate) async fn find_or_create_replica(
+pub(crate) async fn deliver<S: StateMachine>(
     groups: &Groups,
     creations: &CreationSender,
-    shard: ShardId,
-    request: &Request,
-) -> Result<RaftGroup<Replica>, Refusal> {
-    let slot = groups.slot(shard).ok_or(Refusal::UnknownGroup)?;
-    let created = target_created(request).ok_or(Refusal::Malformed)?;
-    if let Lookup::Found(replica) = slot.look_up(request.epoch, created)? {
-        return Ok(replica);
-    }
-    let (replica, created_replica) = oneshot::channel();
-    let creation = CreationRequest {
-        shard,
-        epoch: request.epoch,
+    slot: &ReplicaSlot<S>,
+    from: NodeId,
+    request: Request,
+) -> Result<Bytes, Refusal> {
+    let (group, epoch) = (request.group, request.epoch);
+    let created = target_created(&request).ok_or(Refusal::Malformed)?;
+    let id = ReplicaId {
+        node: groups.node,
         created,
-        replica,
     };
-    let queued = creations.try_send(creation);
-    queued.map_err(|_| Refusal::Busy)?;
-    created_replica.await.map_err(|_| Refusal::ShuttingDown)?
+    let create = async |source| {
+        let (done, result) = oneshot::channel();
+        let creation = CreationRequest {
+            group,
+            epoch,
+            id,
+            source,
+            done,
+        };
+        creations.try_send(creation).map_err(|_| Refusal::Busy)?;
+        result.await.map_err(|_| Refusal::ShuttingDown)?
+    };
+    loop {
+        match slot.look_up(epoch, created)? {
+            Lookup::Found(replica) => return replica.handle(from, request).await,
+            Lookup::New => create(Source::Empty).await?,
+            // A shard learns its epoch from the map, and the members group from its leader.
+            Lookup::SuccessorOf(_) if group != GroupId::MEMBERS && epoch > slot.map_epoch() => {
+                return Err(Refusal::WrongEpoch {
+                    here: slot.map_epoch(),
+                });
+            }
+            Lookup::SuccessorOf(outdated) => {
+                match Box::pin(outdated.handle_for_successor(&request)).await? {
+                    Succession::Pending(response) => return Ok(response),
+                    Succession::Ready(response) => {
+                        return create(Source::Received).await.map(|()| response);
+                    }
+                    Succession::StartsEmpty => create(Source::Empty).await?,
+                }
+            }
+        }
+    }
 }
 
 /// Creates the requested replicas, one after another.
@@ -80,30 +117,83 @@ impl ReplicaCreator {
     /// Runs until all senders of the queue are dropped.
     pub(crate) async fn run(self, mut queue: mpsc::Receiver<CreationRequest>) {
         while let Some(creation) = queue.recv().await {
-            let replica = self.create_replica(&creation).await;
+            let result = self.create(&creation).await;
             // The handler of the message may have been dropped.
-            let _ = creation.replica.send(replica);
+            let _ = creation.done.send(result);
         }
     }
 
-    /// Creates a replica in the place of an earlier one. That one is no longer a member: a leader
-    /// only adds a replica to a node that has none in the committed membership.
-    async fn create_replica(
+    async fn create(&self, creation: &CreationRequest) -> Result<(), Refusal> {
+        let (factory, epoch, id) = (&self.factory, creation.epoch, creation.id);
+        match (creation.group.shard(), creation.source) {
+            (Some(shard), Source::Empty) => self.create_empty(shard, epoch, id).await,
+            (Some(shard), Source::Received) => {
+                let slot = self.groups.slot(shard).ok_or(Refusal::UnknownGroup)?;
+                let start = |outdated: RaftGroup<Replica>, successor| {
+                    outdated.read_with(Replica::close);
+                    factory.resume_shard(shard, successor)
+                };
+                self.create_successor(slot, epoch, id, start).await
+            }
+            // A node has one replica of the members group in each epoch, and is never without a map.
+            (None, Source::Empty) => Err(Refusal::UnknownGroup),
+            (None, Source::Received) => {
+                let start = |_, successor| factory.resume_members_group(successor);
+                self.create_successor(&self.groups.members_group, epoch, id, start)
+                    .await?;
+                self.groups.follow_map();
+                tracing::warn!(groups = %GroupId::MEMBERS, "another node has restarted a group");
+                Ok(())
+            }
+        }
+    }
+
+    /// Replaces the replica in `slot` by the successor that it has received. `start` gets both.
+    async fn create_successor<S, F>(
         &self,
-        creation: &CreationRequest,
-    ) -> Result<RaftGroup<Replica>, Refusal> {
-        let (shard, epoch, created) = (creation.shard, creation.epoch, creation.created);
+        slot: &ReplicaSlot<S>,
+        epoch: Epoch,
+        id: ReplicaId,
+        start: impl FnOnce(RaftGroup<S>, ReplicaState<S>) -> F,
+    ) -> Result<(), Refusal>
+    where
+        S: StateMachine,
+        F: Future<Output = Result<RaftGroup<S>, ChangeError>>,
+    {
+        let fence = slot.fence().await;
+        let Lookup::SuccessorOf(outdated) = fence.addressee(epoch, id.created)? else {
+            return Err(Refusal::UnknownGroup);
+        };
+        let successor = outdated.yield_to(epoch, id, &self.factory.settings).await;
+        let successor = start(outdated, successor.ok_or(Refusal::Busy)?).await;
+        let successor = successor.map_err(|error| failed_start(&error))?;
+        fence.replace(epoch, Some(successor.clone()));
+        // The node may have stopped its other replicas meanwhile.
+        if self.lifecycle.is_stopping() {
+            successor.shutdown().await;
+            return Err(Refusal::ShuttingDown);
+        }
+        Ok(())
+    }
+
+    /// Creates an empty replica in the place of an earlier one. That one is no longer a member: a leader
+    /// only adds a replica to a node that has none in the committed membership.
+    async fn create_empty(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        id: ReplicaId,
+    ) -> Result<(), Refusal> {
         let slot = self.groups.slot(shard).ok_or(Refusal::UnknownGroup)?;
         let fence = slot.fence().await;
         if self.lifecycle.is_stopping() {
             return Err(Refusal::ShuttingDown);
         }
         // Another message may have created it meanwhile.
-        if let Lookup::Found(replica) = fence.addressee(epoch, created)? {
-            return Ok(replica);
+        if let Lookup::Found(_) = fence.addressee(epoch, id.created)? {
+            return Ok(());
         }
-        let node = self.groups.node;
-        let id = ReplicaId { node, created };
+        let node = id.node;
         let founders = self.founders(shard, epoch, id)?;
         if let Some(earlier) = slot.replica() {
             fence.replace(epoch, None);
@@ -117,14 +207,10 @@ impl ReplicaCreator {
             }
             None => self.factory.start_shard(shard, epoch, id).await,
         };
-        let replica = replica.map_err(|error| {
-            // Unexpected: the members group has started with the same settings.
-            tracing::error!(%shard, %error, "cannot start a replica");
-            Refusal::ShuttingDown
-        })?;
-        fence.replace(epoch, Some(replica.clone()));
+        let replica = replica.map_err(|error| failed_start(&error))?;
+        fence.replace(epoch, Some(replica));
         tracing::debug!(%shard, "replica created");
-        Ok(replica)
+        Ok(())
     }
 
     /// Returns the founders of `shard` if it is the next child of a resharding, and the replica `id` is one of them.
@@ -152,4 +238,10 @@ impl ReplicaCreator {
             _ => Err(Refusal::Busy),
         })
     }
+}
+
+/// Logs an unexpected error: the members group has started with the same settings.
+fn failed_start(error: &ChangeError) -> Refusal {
+    tracing::error!(%error, "cannot start a replica");
+    Refusal::ShuttingDown
 }

@@ -53,10 +53,10 @@ impl ReplicaFactory {
     /// Starts a replica of the members group with the cluster's first map.
     pub(crate) async fn start_members_group(
         &self,
-        epoch: Epoch,
         node: NodeId,
     ) -> Result<RaftGroup<ClusterMap>, ChangeError> {
-        let replica = self.create(GroupId::MEMBERS, epoch, ReplicaId::first(node), &self.plan);
+        let id = ReplicaId::first(node);
+        let replica = self.create(GroupId::MEMBERS, Epoch::FIRST, id, &self.plan);
         self.resume_members_group(replica).await
     }
 

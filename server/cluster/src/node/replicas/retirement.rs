@@ -2,7 +2,7 @@
 //!
 //! A replica removed from its group is never told, and would keep its data forever. So for each
 //! shard that the cluster map places elsewhere, this node asks whether its replica is still a
-//! member, and deletes it if not.
+//! member, and deletes it if not. An outdated replica also waits until the recovered shard is rebuilt.
 //!
 //! # Safety
 //!
@@ -35,6 +35,7 @@ use crate::{
     node::{
         lifecycle::Lifecycle,
         peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
+        recovery::is_rebuilt,
         requests::read_index::{self, ReadIndexSender},
     },
     peer::Peers,
@@ -83,7 +84,9 @@ impl ReplicaRetirement {
         if removed < Some(replica.epoch()) {
             return;
         }
-        if removed > Some(replica.epoch()) && self.groups.is_disowned() {
+        if removed > Some(replica.epoch())
+            && (self.groups.is_disowned() || !is_rebuilt(&self.groups, &self.peers, shard).await)
+        {
             return;
         }
         let fence = slot.fence().await;

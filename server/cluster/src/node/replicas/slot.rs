@@ -6,7 +6,7 @@
 //!
 //! A replica is *outdated* once the cluster map has a later [epoch](crate::cluster_map::ClusterMap::shard_epoch) of its
 //! group. It then serves nothing, answers no other replica, and proves no split. It keeps its data, which a further
-//! recovery may need.
+//! recovery may need, until the state of its successor has arrived.
 
 use std::sync::{
     PoisonError, RwLock, RwLockReadGuard,
@@ -28,8 +28,6 @@ pub(crate) struct ReplicaSlot<S: StateMachine> {
     fenced: AtomicBool,
     /// Held while the replica is replaced.
     replacing: Mutex<()>,
-    /// The latest epoch in a message of another replica.
-    latest_peer_epoch: AtomicU64,
     /// The group's epoch in the newest cluster map.
     map_epoch: AtomicU64,
     /// The node that last answered a request to the shard, or reported to lead it.
@@ -50,6 +48,8 @@ pub(crate) enum Lookup<S: StateMachine> {
     Found(RaftGroup<S>),
     /// It is later than every replica of the slot: a leader has just added it.
     New,
+    /// It belongs to a later epoch than this replica of the slot.
+    SuccessorOf(RaftGroup<S>),
 }
 
 impl<S: StateMachine> ReplicaSlot<S> {
@@ -63,7 +63,6 @@ impl<S: StateMachine> ReplicaSlot<S> {
             }),
             fenced: AtomicBool::new(false),
             replacing: Mutex::default(),
-            latest_peer_epoch: AtomicU64::new(0),
             map_epoch: AtomicU64::new(0),
             last_responder: RwLock::new(None),
         }
@@ -128,7 +127,8 @@ impl<S: StateMachine> ReplicaSlot<S> {
         content.replica.clone().filter(|_| is_current)
     }
 
-    fn map_epoch(&self) -> Epoch {
+    /// The group's epoch in the newest cluster map.
+    pub(crate) fn map_epoch(&self) -> Epoch {
         Epoch(self.map_epoch.load(Ordering::Relaxed))
     }
 
@@ -147,9 +147,8 @@ impl<S: StateMachine> ReplicaSlot<S> {
     ///
     /// # Errors
     ///
-    /// The slot is fenced or outdated, is in another epoch, or has had a later replica.
+    /// The slot is fenced, cannot take part in that epoch, or has had a later replica.
     pub(crate) fn look_up(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
-        self.latest_peer_epoch.fetch_max(epoch.0, Ordering::SeqCst);
         if self.fenced.load(Ordering::SeqCst) {
             return Err(Refusal::UnknownGroup);
         }
@@ -159,6 +158,12 @@ impl<S: StateMachine> ReplicaSlot<S> {
     fn find(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
         let content = self.content();
         let here = content.epoch.max(self.map_epoch());
+        if let Some(earlier) = &content.replica
+            && epoch > content.epoch
+            && epoch >= here
+        {
+            return Ok(Lookup::SuccessorOf(earlier.clone()));
+        }
         if epoch != content.epoch || epoch != here {
             return Err(Refusal::WrongEpoch { here });
         }
@@ -168,11 +173,6 @@ impl<S: StateMachine> ReplicaSlot<S> {
             // The replica is deleted or was never here, and its id is not used again.
             _ => Err(Refusal::UnknownGroup),
         }
-    }
-
-    /// The latest epoch in a message of another replica.
-    pub(crate) fn latest_peer_epoch(&self) -> Epoch {
-        Epoch(self.latest_peer_epoch.load(Ordering::SeqCst))
     }
 
     /// Refuses messages of other replicas until the returned fence is dropped. Waits for a
@@ -239,7 +239,6 @@ impl<S: StateMachine> Fence<'_, S> {
             latest_created: None,
             replica: None,
         };
-        self.slot.latest_peer_epoch.store(0, Ordering::SeqCst);
     }
 }
 
@@ -291,6 +290,7 @@ mod tests {
         match slot.look_up(Epoch(epoch), created(index)) {
             Ok(Lookup::Found(_)) => "found",
             Ok(Lookup::New) => "new",
+            Ok(Lookup::SuccessorOf(_)) => "successor",
             Err(Refusal::UnknownGroup) => "unknown",
             Err(_) => "other epoch",
         }
@@ -315,8 +315,7 @@ mod tests {
     #[tokio::test]
     async fn new_epoch_has_replicas_of_its_own() {
         let slot = ReplicaSlot::with(replica(1, 3).await);
-        assert_eq!(found(&slot, 2, 1), "other epoch");
-        assert_eq!(slot.latest_peer_epoch(), Epoch(2));
+        assert_eq!(found(&slot, 2, 1), "successor");
         slot.fence().await.replace(Epoch(2), None);
         assert_eq!(found(&slot, 1, 3), "other epoch");
         assert_eq!(found(&slot, 2, 1), "new");

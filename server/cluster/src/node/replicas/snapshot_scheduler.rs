@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use trandb_storage::{Journal, SnapshotError};
 
-use super::groups::Groups;
+use super::{groups::Groups, slot::ReplicaSlot};
 use crate::{
     group::GroupStore,
     ids::GroupId,
@@ -54,7 +54,7 @@ impl SnapshotScheduler {
         let Some(shard) = group.shard() else {
             return self.groups.members_group().write_snapshot().await;
         };
-        match self.groups.replica(shard) {
+        match self.groups.slot(shard).and_then(ReplicaSlot::replica) {
             Some(replica) => replica.write_snapshot().await,
             None => {
                 self.stores[usize::from(group.0)]

@@ -36,11 +36,7 @@ pub fn store_first_replica(
         ),
     };
     let header = SnapshotHeader {
-        slot: SlotState {
-            epoch: Epoch::FIRST,
-            latest: Some(id),
-            is_occupied: true,
-        },
+        slot: SlotState::holding(Epoch::FIRST, id),
         replica: Some(ReplicaHeader {
             applied: Applied::new(&meta),
             vote: Some(VoteOf::new(STATE_POSITION.term, id).into()),

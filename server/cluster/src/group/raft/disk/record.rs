@@ -79,6 +79,15 @@ impl SlotState {
         latest: None,
         is_occupied: false,
     };
+
+    /// A slot that holds the replica `id` of `epoch`.
+    pub(crate) fn holding(epoch: Epoch, id: ReplicaId) -> Self {
+        Self {
+            epoch,
+            latest: Some(id),
+            is_occupied: true,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]

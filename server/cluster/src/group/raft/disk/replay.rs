@@ -73,14 +73,7 @@ impl<S: StateMachine> Replay<S> {
             }
         };
         let replica = ReplicaState::new(self.group, self.slot.epoch, id, state, &self.settings);
-        let meta = stored.applied.load()?;
-        replica.machine.set_applied(&meta);
-        if let Some(last) = meta.last_log_id {
-            replica.log.purge_through(last);
-        }
-        if let Some(vote) = stored.vote {
-            replica.log.replay_vote(vote.into());
-        }
+        replica.continue_from(&stored.applied.load()?, stored.vote.map(Into::into));
         replica.log.set_abstains(stored.abstains);
         self.append(&replica, stored.entries, None)?;
         self.replica = Some(replica);

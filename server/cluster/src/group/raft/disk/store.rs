@@ -75,11 +75,7 @@ impl GroupStore {
     /// Records that an empty replica replaces the previous one, which has stopped.
     pub fn create_replica(&self, epoch: Epoch, id: ReplicaId) {
         let mut slot = self.slot();
-        *slot = SlotState {
-            epoch,
-            latest: Some(id),
-            is_occupied: true,
-        };
+        *slot = SlotState::holding(epoch, id);
         self.append(&Record::<()>::Slot(*slot));
     }
 
@@ -157,6 +153,27 @@ impl GroupStore {
         };
         self.create_file(lock, position, encode_record(&header))
             .await
+    }
+
+    /// Begins the snapshot file of a successor, which replaces the replica with all its records. That replica must
+    /// write no more records.
+    pub(crate) async fn begin_successor(
+        &self,
+        lock: SnapshotLock,
+        (epoch, id): (Epoch, ReplicaId),
+        successor: ReplicaHeader<()>,
+    ) -> Result<SnapshotFile, SnapshotError> {
+        let header = SnapshotHeader {
+            slot: SlotState::holding(epoch, id),
+            replica: Some(successor),
+        };
+        self.create_file(lock, self.journal.end(), encode_record(&header))
+            .await
+    }
+
+    /// Notes that the file of a successor is finished.
+    pub(crate) fn continue_with(&self, epoch: Epoch, id: ReplicaId) {
+        *self.slot() = SlotState::holding(epoch, id);
     }
 
     async fn create_file(
