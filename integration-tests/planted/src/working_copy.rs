@@ -62,6 +62,8 @@ impl WorkingCopy {
             }
             originals.insert(path, bytes);
         }
+        // Cargo also reads the repository's file, above the copy. With its flags twice, no dependency would be shared.
+        originals.remove(Path::new(".cargo/config.toml"));
         Ok(Self {
             folder,
             originals,
