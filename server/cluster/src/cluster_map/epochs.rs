@@ -96,6 +96,26 @@ impl ClusterMap {
         MapReply::Ack
     }
 
+    /// Whether the map must settle again if `shard` continues from a replica of `epoch`. A replica that an earlier
+    /// recovery has passed over may have split, and needs its lost children.
+    pub fn is_unsettled_by(&self, shard: ShardId, epoch: Epoch) -> bool {
+        let is_passed_over = |it: &Placement| it.survivor != NodeId::NONE && epoch < it.epoch;
+        self.placement(shard).is_some_and(is_passed_over)
+            && self
+                .timelines
+                .settled
+                .contains_key(&self.shard_count().get())
+    }
+
+    pub(super) fn unsettle(&mut self) -> MapReply {
+        let count = self.shard_count().get();
+        if self.timelines.settled.remove(&count).is_some() {
+            self.timelines.is_settling = true;
+            self.version += 1;
+        }
+        MapReply::Ack
+    }
+
     /// The earliest epoch of the replicas from which `shard` may be recovered. If the map has settled without the shard,
     /// the replicas from before that belong to a lost child with the same id.
     pub fn shard_origin(&self, shard: ShardId) -> Epoch {

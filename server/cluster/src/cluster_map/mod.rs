@@ -626,6 +626,7 @@ impl StateMachine for ClusterMap {
                 self.found_child(*epoch, *child, absent)
             }
             MapCommand::Settle(epoch, shards) => self.settle(*epoch, *shards),
+            MapCommand::Unsettle => self.unsettle(),
             MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
                 MapReply::Invalid
             }
@@ -673,6 +674,7 @@ impl StateMachine for ClusterMap {
             | MapCommand::SetReplicas(_)
             | MapCommand::Reshard(_)
             | MapCommand::Settle(..)
+            | MapCommand::Unsettle
             | MapCommand::RecordShards(_)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }

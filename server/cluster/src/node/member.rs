@@ -443,6 +443,7 @@ impl MemberBuilder {
             groups: Arc::clone(groups),
             peers: Arc::clone(&self.peers),
             lifecycle: Arc::clone(&self.lifecycle),
+            health: Arc::clone(&self.health),
         };
         let epoch_follower = EpochFollower {
             groups: Arc::clone(groups),

@@ -1,4 +1,4 @@
-//! The death of a recovery's survivor, at any moment of the copy to another node.
+//! The death of a recovery's survivor, at any moment of the copy to the other nodes.
 
 use std::time::Duration;
 
@@ -6,64 +6,134 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use trandb_cluster::ids::Epoch;
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, SHARD, large_text, value};
+use super::{
+    cluster::{Cluster, SHARD, key, large_text, value, within},
+    databases::put_key,
+};
 
 const KEYS: usize = 30;
-const DEAD: [usize; 2] = [0, 1];
-
-/// The node with the higher id survives a tie.
-const SURVIVOR: usize = 3;
-const OTHER: usize = 2;
 
 /// Less than a copy takes.
-const STEP: Duration = Duration::from_millis(130);
+const STEP: Duration = Duration::from_millis(170);
 
-/// Kills the survivor some time after the command, and recovers again. Returns whether the copy had arrived.
-async fn lose_survivor_after(time: Duration, cluster: Cluster) -> bool {
+async fn filled(cluster: Cluster) -> Cluster {
     let cluster = cluster.with(|config| config.settings.snapshot_chunk_bytes = 64 << 10);
-    let mut cluster = cluster.with_shards(1, 4).run().await;
-    for key in 0..KEYS {
-        cluster.write(0, &key.to_string(), &large_text()).await;
+    let cluster = cluster.run().await;
+    let database = cluster.database(0).await;
+    for name in 0..KEYS {
+        put_key(&database, &name.to_string(), &large_text()).await;
     }
     sleep(Duration::from_secs(1)).await;
-    cluster.crash(&DEAD);
-    let end = Instant::now() + time;
-    let _ = timeout_at(end, cluster.recover(SURVIVOR, &DEAD)).await;
-    sleep_until(end).await;
-    let epoch = cluster.node(OTHER).replica(SHARD, |status, _| status.epoch);
-    cluster.crash(&[SURVIVOR]);
-    if cluster.machines[OTHER].disk.is_some() {
-        cluster.crash(&[OTHER]);
-        cluster.start(OTHER);
-    }
-    sleep(Duration::from_secs(3)).await;
-
-    let recovered = cluster.recover(OTHER, &[0, 1, SURVIVOR]).await;
-    assert!(recovered.is_ok(), "after {time:?}: {recovered:?}");
-    for key in 0..KEYS {
-        let found = cluster.read(OTHER, &key.to_string()).await;
-        assert!(found.value == value(&large_text()), "after {time:?}");
-    }
-    epoch > Some(Epoch::FIRST)
+    cluster
 }
 
-async fn lose_survivor_at_each_moment(cluster: impl Fn() -> Cluster) {
-    for steps in 4..40 {
-        if lose_survivor_after(steps * STEP, cluster()).await {
-            assert!(steps > 4, "the copy has arrived before the first moment");
-            return;
+fn has_copy(cluster: &Cluster, at: usize) -> bool {
+    let is_copy = cluster.node(at).replica(SHARD, |status, _| {
+        status.epoch > Epoch::FIRST && status.last_applied.is_some()
+    });
+    is_copy == Some(true)
+}
+
+/// Recovers again. All keys must be there, and no epoch that the node has known may be used again.
+async fn assert_recovers(cluster: &Cluster, at: usize, dead: &[usize]) {
+    sleep(Duration::from_secs(3)).await;
+    let epoch = || cluster.node(at).map().map(|map| map.shard_epoch(SHARD));
+    let before = epoch();
+    cluster.recover(at, dead).await.expect("recovered");
+    assert!(epoch() > before);
+    assert_has_keys(cluster, at).await;
+}
+
+async fn assert_has_keys(cluster: &Cluster, at: usize) {
+    let database = cluster.database(at).await;
+    for name in 0..KEYS {
+        let found = database
+            .get(&key(&name.to_string()))
+            .await
+            .expect("a leader");
+        assert!(
+            found.is_some_and(|it| it.value == value(&large_text())),
+            "{name}"
+        );
+    }
+}
+
+/// Repeats a `trial` with a growing time until the survivor's death. It returns whether the copy had arrived.
+async fn at_each_moment(trial: impl AsyncFn(Duration) -> bool) {
+    for steps in 1..60 {
+        println!("after {:?}", steps * STEP);
+        if trial(steps * STEP).await {
+            return assert!(steps > 1, "the copy has arrived at once");
         }
     }
     panic!("the copy never arrives");
 }
 
-#[tokio::test(start_paused = true)]
-async fn other_node_keeps_the_keys_in_memory() {
-    lose_survivor_at_each_moment(|| Cluster::new(4)).await;
+/// Two of four nodes die. Machine 3 survives the tie with machine 2.
+async fn lose_one_of_two_survivors(time: Duration, cluster: Cluster) -> bool {
+    let mut cluster = filled(cluster.with_shards(1, 4)).await;
+    cluster.crash(&[0, 1]);
+    let end = Instant::now() + Duration::from_secs(1) + time;
+    let _ = timeout_at(end, cluster.recover(3, &[0, 1])).await;
+    sleep_until(end).await;
+    let is_copied = has_copy(&cluster, 2);
+    cluster.crash(&[3]);
+    if cluster.machines[2].disk.is_some() {
+        cluster.crash(&[2]);
+        cluster.start(2);
+    }
+    assert_recovers(&cluster, 2, &[0, 1, 3]).await;
+    is_copied
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_node_keeps_the_keys_on_disk_without_memory_for_two_copies() {
-    let cluster = || Cluster::new(4).with(|config| config.memory_limit = 1_200_000);
-    lose_survivor_at_each_moment(|| cluster().on_disks(Fsync::Always)).await;
+async fn other_survivor_keeps_the_keys_in_memory() {
+    at_each_moment(async |time| lose_one_of_two_survivors(time, Cluster::new(4)).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_survivor_keeps_the_keys_on_disk() {
+    let cluster = || Cluster::new(4).on_disks(Fsync::Always);
+    at_each_moment(async |time| lose_one_of_two_survivors(time, cluster()).await).await;
+}
+
+/// Machine 2 misses a split, and is recovered. Machine 1 returns with both halves.
+#[tokio::test(start_paused = true)]
+async fn returning_node_keeps_the_keys_of_an_undone_split() {
+    at_each_moment(async |time| {
+        let mut cluster = filled(Cluster::new(3).on_disks(Fsync::Always)).await;
+        cluster.crash(&[2]);
+        assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+        cluster.await_shards(&[0, 1], 2).await;
+        sleep(Duration::from_secs(1)).await;
+        cluster.crash(&[0, 1]);
+        cluster.join(2).await;
+        cluster.recover(2, &[0, 1]).await.expect("recovered");
+        cluster.join(1).await;
+        sleep(time).await;
+        let is_copied = has_copy(&cluster, 1);
+        cluster.crash(&[2]);
+        assert_recovers(&cluster, 1, &[0, 2]).await;
+        cluster.crash(&[1]);
+        cluster.join(1).await;
+        sleep(Duration::from_secs(3)).await;
+        assert_has_keys(&cluster, 1).await;
+        is_copied
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_warns_until_each_node_has_its_copy() {
+    let mut cluster = filled(Cluster::new(3).on_disks(Fsync::Always)).await;
+    cluster.crash(&[0, 1]);
+    cluster.recover(2, &[0, 1]).await.expect("recovered");
+    sleep(Duration::from_secs(3)).await;
+    cluster.start_all();
+    within(20, "the status is well", || {
+        let status = cluster.status(2);
+        status.problems.is_empty() && !status.members.iter().any(|it| it.suspect)
+    })
+    .await;
+    assert!(has_copy(&cluster, 0) && has_copy(&cluster, 1));
 }

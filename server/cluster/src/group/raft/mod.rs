@@ -196,7 +196,7 @@ impl<S: StateMachine> RaftGroup<S> {
     ///
     /// The new replica applies its whole log, including entries that were never acknowledged, and
     /// then begins the epoch. Its log continues at the same index, so a replica that joins later gets a
-    /// snapshot. `me` is its peer address.
+    /// snapshot. `me` is its peer address. A `newer` state replaces its own, and must be small.
     ///
     /// The log must not be empty. Messages of replicas of earlier epochs must be refused from now
     /// on.
@@ -208,6 +208,7 @@ impl<S: StateMachine> RaftGroup<S> {
         &self,
         restart: Restart,
         me: String,
+        mut newer: Option<S>,
         lifecycle: &impl StateLifecycle<S>,
         transport: Arc<T>,
         settings: &Settings,
@@ -222,9 +223,13 @@ impl<S: StateMachine> RaftGroup<S> {
         };
         let store = self.store().cloned();
         if let Some(store) = &store {
-            store.recover_replica(restart, me.clone());
+            let chunk = newer.as_mut().and_then(|state| {
+                let mut snapshot = state.begin_snapshot();
+                state.next_chunk(&mut snapshot, usize::MAX)
+            });
+            store.recover_replica(restart, me.clone(), chunk);
         }
-        let replica = stopped.take_over(restart, me, lifecycle);
+        let replica = stopped.take_over(restart, me, newer, lifecycle);
         let permits = self.inner.snapshot_permits.clone();
         Self::start_from(replica, store, transport, permits, settings).await
     }

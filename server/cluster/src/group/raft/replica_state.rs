@@ -112,16 +112,23 @@ impl<S: StateMachine> ReplicaState<S> {
         self.log.set_abstains(true);
     }
 
-    /// Returns the successor of this replica as the sole voter of a new epoch, at the peer address `addr`.
+    /// Continues this replica as the sole voter of a new epoch, at the peer address `addr`. A `newer` state replaces
+    /// its own.
     pub(super) fn take_over(
         &self,
         restart: Restart,
         addr: String,
+        newer: Option<S>,
         lifecycle: &impl StateLifecycle<S>,
     ) -> Self {
         let Self { group, id, .. } = *self;
         let (log, unapplied) = self.log.take_over();
-        let begin_epoch = |state: &mut S| lifecycle.begin_epoch(state, restart, id.node);
+        let begin_epoch = |state: &mut S| {
+            if let Some(newer) = newer {
+                *state = newer;
+            }
+            lifecycle.begin_epoch(state, restart, id.node);
+        };
         let machine = self.machine.take_over(&unapplied, (id, addr), begin_epoch);
         Self {
             group,

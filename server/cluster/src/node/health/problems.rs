@@ -43,6 +43,8 @@ pub enum ProblemKind {
     CutOff(String),
     /// It votes in this shard, and stays behind the leader.
     ReplicaLags(ShardId),
+    /// It has yet to receive this recovered shard.
+    NotRebuilt(ShardId),
     /// It should lead this group, and has not kept the leadership when it got it.
     TransferFails(GroupId),
 }
@@ -60,7 +62,7 @@ impl ProblemKind {
             Self::ReshardingStalled(_) => "resharding_stalled",
             Self::CopyFails(..) => "copy_fails",
             Self::CutOff(_) => "node_cut_off",
-            Self::ReplicaLags(_) => "replica_lags",
+            Self::ReplicaLags(_) | Self::NotRebuilt(_) => "replica_lags",
             Self::TransferFails(_) => "transfer_fails",
         }
     }
@@ -79,7 +81,7 @@ impl ProblemKind {
                 "Free space on the disk of its --data-dir, or enlarge the disk or the memory."
             }
             Self::CutOff(_) => "Check the network between the two nodes, and their certificates.",
-            Self::ReplicaLags(_) => {
+            Self::ReplicaLags(_) | Self::NotRebuilt(_) => {
                 "Stop no other node yet. If it lasts, check its disk, CPU and network, or lower the load."
             }
             Self::TransferFails(_) => {
@@ -138,6 +140,7 @@ impl fmt::Display for ProblemKind {
                 "its budget for outcomes or its memory is full, so its busiest shards refuse writes with an id",
             ),
             Self::CutOff(other) => write!(f, "no contact with {other}, which is running"),
+            Self::NotRebuilt(shard) => write!(f, "it has yet to receive the recovered shard {shard}"),
             Self::ReplicaLags(shard) => write!(
                 f,
                 "its replica of shard {shard} is more than ten seconds behind"

@@ -259,13 +259,18 @@ fn find_problems(
     groups: &[GroupStatus],
 ) -> Vec<NodeProblem> {
     let reports = peers.reports.values().chain([own]);
+    let responds = |node: &NodeId| reports.clone().any(|report| report.node == *node);
     let lagging: BTreeMap<_, _> = reports
         .clone()
         .flat_map(|report| &report.obstacles.lagging)
+        .map(|(node, shard)| (*node, ProblemKind::ReplicaLags(*shard)))
+        .chain(
+            groups
+                .iter()
+                .flat_map(|group| not_rebuilt(map, group))
+                .filter(|(node, _)| responds(node)),
+        )
         .collect();
-    let lagging = lagging
-        .into_iter()
-        .map(|(node, shard)| (*node, ProblemKind::ReplicaLags(*shard)));
     let transfers = reports.clone().flat_map(|report| &report.transfers);
     let failed = transfers.filter(|(_, transfer)| transfer.has_failed);
     let failed: BTreeMap<_, _> = failed
@@ -297,6 +302,21 @@ fn find_problems(
         .collect();
     problems.sort_by(|a, b| a.member.cmp(&b.member));
     problems
+}
+
+/// The nodes that a recovered shard waits for, while it has fewer voters than it should.
+fn not_rebuilt(map: &ClusterMap, group: &GroupStatus) -> Vec<(NodeId, ProblemKind)> {
+    if let (Some(shard), Some(voters)) = (group.shard, group.voters.first())
+        && let Some(placement) = map.placement(shard)
+        && placement.survivor != NodeId::NONE
+        && voters.len() < placement.voters.len()
+    {
+        let missing = placement.voters.difference(voters);
+        return missing
+            .map(|node| (*node, ProblemKind::NotRebuilt(shard)))
+            .collect();
+    }
+    Vec::new()
 }
 
 fn members_group_status(groups: &Groups) -> GroupStatus {

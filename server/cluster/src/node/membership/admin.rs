@@ -327,6 +327,7 @@ impl Admin {
             &AdminCommand::DeclareDead(node) => {
                 change_map(groups, MapCommand::SetLiveness { node, dead: true }).await
             }
+            AdminCommand::Unsettle => change_map(groups, MapCommand::Unsettle).await,
             AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
             AdminCommand::RecoverShard {
                 shard,

@@ -49,6 +49,8 @@ pub(crate) enum AdminCommand {
     RaiseProtocol(ProtocolVersion, BTreeSet<NodeId>),
     /// Marks a member as dead, which an operator has named in a recovery. Needs version 13.
     DeclareDead(NodeId),
+    /// Lets a map of version 13 settle again.
+    Unsettle,
 }
 
 /// The response to an [`AdminCommand`].

@@ -59,6 +59,17 @@ impl AutomaticRecovery {
             if is_partial && !is_undecided(&self.groups, &self.router, shard).await {
                 continue;
             }
+            if self
+                .groups
+                .map(|map| map.is_unsettled_by(shard, summaries[&survivor].epoch))
+                && self
+                    .groups
+                    .propose_map_change(MapCommand::Unsettle)
+                    .await
+                    .is_err()
+            {
+                continue;
+            }
             let epoch = epoch.max(self.groups.map(|map| map.earliest_recovery_epoch(shard)));
             let recover = MapCommand::Recover {
                 shard,

@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// The [`EpochFollower`] does the work, since the caller may be dropped halfway.
 pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Restart) -> bool {
-    let (members_group, epoch) = (groups.members_group(), restart.epoch);
-    if members_group.status().leader_is_active || members_group.epoch() >= epoch {
+    let epoch = restart.epoch;
+    if !may_begin(groups, epoch) {
         return false;
     }
     groups.requested_restart.send_replace(Some(restart));
@@ -47,6 +47,11 @@ pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Resta
             map.members_placement().survivor,
         )
     }) == (epoch, groups.node)
+}
+
+fn may_begin(groups: &Groups, epoch: Epoch) -> bool {
+    let known = groups.map(|map| map.members_placement().epoch);
+    !groups.has_members_leader() && epoch > known.max(groups.members_group().epoch())
 }
 
 /// Follows the epochs of the cluster map, until the node stops.
@@ -107,7 +112,7 @@ impl EpochFollower {
         let groups = &self.groups;
         let fence = groups.members_group.fence().await;
         let old = groups.members_group();
-        if old.status().leader_is_active || old.epoch() >= restart.epoch {
+        if !may_begin(groups, restart.epoch) {
             return;
         }
         tracing::error!(
@@ -115,7 +120,13 @@ impl EpochFollower {
             "a group has lost its majority: restarting it from this node's replica"
         );
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
-        let new = factory.restart_as_sole_voter(&old, restart, addr, &factory.plan);
+        // This node may have served clients under a recovered map, whose replica has never arrived. No epoch of that
+        // map must be used again. An earlier release could not read the record.
+        let newer = groups.map(|map| {
+            let is_newer = map.members_placement().epoch > old.epoch();
+            (is_newer && restart.protocol.is_some()).then(|| map.clone())
+        });
+        let new = factory.restart_as_sole_voter(&old, restart, addr, newer, &factory.plan);
         install(&fence, restart.epoch, new.await);
     }
 
@@ -131,6 +142,7 @@ impl EpochFollower {
                         &old,
                         Restart::in_epoch(epoch),
                         addr,
+                        None,
                         &factory.plan.config,
                     )
                     .await

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     cluster_map::{ClusterMap, MemberState, Placement},
-    group::{Group as _, Restart},
+    group::Restart,
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
@@ -183,7 +183,7 @@ impl ManualRecovery<'_> {
     }
 
     async fn wait_for_members_leader(&self) -> Result<(), AdminError> {
-        while !self.groups.members_group().status().leader_is_active {
+        while !self.groups.has_members_leader() {
             if Instant::now() >= self.deadline {
                 return Err(AdminError::Unknown);
             }
@@ -309,6 +309,15 @@ impl ManualRecovery<'_> {
             return Err(AdminError::SurvivorRemoved(self.member_name(survivor)));
         }
         self.raise_protocol(summaries).await?;
+        if let Survivors::MostComplete(_, replica) = survivors
+            && self
+                .groups
+                .map(|map| map.is_unsettled_by(shard, replica.epoch))
+        {
+            self.admin
+                .run_at_leader(&AdminCommand::Unsettle, self.deadline)
+                .await?;
+        }
         let earliest = self.groups.map(|map| map.earliest_recovery_epoch(shard));
         let epoch = next_epoch(&survivors, &placement).max(earliest);
         let command = AdminCommand::RecoverShard {

@@ -14,7 +14,7 @@
 //! 3. [`EpochFollower`]: the survivor applies its whole log and becomes the group's only voter. The
 //!    reconciler then adds new voters.
 //! 4. The replicas of the old epoch serve nothing once their nodes have the new map. A further recovery may need
-//!    them. So each stays until its node has the whole new state, or the shard is rebuilt on other nodes.
+//!    them. So each stays until its node has the whole new state, or its keys have a second copy ([`spares`]).
 //!
 //! The state of the members group is the map itself. So it restarts without step 2, and only by an
 //! operator.
@@ -73,6 +73,7 @@ mod inquiries;
 mod manual;
 mod quarantine;
 mod quorum_loss;
+mod spares;
 mod summaries;
 
 pub use manual::RecoveredGroup;
@@ -82,6 +83,7 @@ pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
 pub(super) use quarantine::Quarantine;
+pub(super) use spares::may_delete_spare;
 pub(super) use summaries::{
-    has_removed_voter, is_led_elsewhere, is_rebuilt, leaders_log_ends, replica_summaries,
+    has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
 };

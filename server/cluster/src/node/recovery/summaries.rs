@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use trandb_engine::{Command, ShardId, SplitCommand};
+use trandb_engine::{Command, SplitCommand};
 
 use super::{inquiries::fetch_summaries, quorum_loss::ReplicaSummary};
 use crate::{
@@ -135,18 +135,6 @@ pub(in crate::node) async fn is_led_elsewhere(
     let summaries = summaries_of_group(&summaries, group);
     let mut others = summaries.iter().filter(|(node, _)| **node != groups.node);
     others.any(|(node, replica)| replica.leader == Some(*node))
-}
-
-/// Whether each responding node on which the map places `shard` has a replica of its present epoch.
-pub(in crate::node) async fn is_rebuilt(groups: &Groups, peers: &Peers, shard: ShardId) -> bool {
-    let summaries = collect_summaries(groups, peers).await;
-    let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
-    let Some(placement) = groups.map(|map| map.placement(shard).cloned()) else {
-        return false;
-    };
-    let placed = placement.voters.iter().filter_map(|it| summaries.get(it));
-    let mut placed = placed.peekable();
-    placed.peek().is_some() && placed.all(|it| it.epoch >= placement.epoch && it.last.is_some())
 }
 
 /// Whether any replica knows a voter that is no member, nor the predecessor of one.

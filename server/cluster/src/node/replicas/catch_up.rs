@@ -49,9 +49,9 @@ impl CatchUp {
             }
             let mut all = check_slot(GroupId::MEMBERS, &self.groups.members_group, &targets).await;
             for (shard, slot) in self.groups.shards() {
-                // An outdated replica never catches up, and may have to stay until this node is up.
-                all &= slot.current_replica().is_none()
-                    || check_slot(GroupId::of_shard(shard), slot, &targets).await;
+                // An outdated replica without a successor never catches up.
+                let is_spare = slot.current_replica().is_none() && !self.groups.should_hold(shard);
+                all &= is_spare || check_slot(GroupId::of_shard(shard), slot, &targets).await;
             }
             if all
                 && !self.lifecycle.is_stopping()

@@ -111,17 +111,18 @@ impl ReplicaFactory {
     }
 
     /// Stops a replica and restarts it as the only voter of its group. `addr` is
-    /// the peer address of this node.
+    /// the peer address of this node. A `newer` state replaces that of the replica.
     pub(crate) async fn restart_as_sole_voter<S: StateMachine>(
         &self,
         old: &RaftGroup<S>,
         restart: Restart,
         addr: &str,
+        newer: Option<S>,
         lifecycle: &impl StateLifecycle<S>,
     ) -> Result<RaftGroup<S>, ChangeError> {
         old.shutdown().await;
         let (addr, peers) = (addr.to_owned(), Arc::clone(&self.peers));
-        old.restart_as_sole_voter(restart, addr, lifecycle, peers, &self.settings)
+        old.restart_as_sole_voter(restart, addr, newer, lifecycle, peers, &self.settings)
             .await
     }
 }

@@ -94,6 +94,12 @@ impl Groups {
         replica.expect("a member always has a replica of the members group")
     }
 
+    /// Whether this node hears a leader of the members group's present epoch.
+    pub(crate) fn has_members_leader(&self) -> bool {
+        let replica = self.members_group.current_replica();
+        replica.is_some_and(|it| it.status().leader_is_active)
+    }
+
     fn slots(&self) -> &[ReplicaSlot<Replica>] {
         &self.shards[..self.slot_count.load(Ordering::Acquire)]
     }

@@ -2,7 +2,7 @@
 //!
 //! A replica removed from its group is never told, and would keep its data forever. So for each
 //! shard that the cluster map places elsewhere, this node asks whether its replica is still a
-//! member, and deletes it if not. An outdated replica also waits until the recovered shard is rebuilt.
+//! member, and deletes it if not. An outdated replica also waits until the recovered shard has a second copy.
 //!
 //! # Safety
 //!
@@ -33,9 +33,10 @@ use crate::{
     ids::{Epoch, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
+        health::local_health::LocalHealth,
         lifecycle::Lifecycle,
         peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
-        recovery::is_rebuilt,
+        recovery::may_delete_spare,
         requests::read_index::{self, ReadIndexSender},
     },
     peer::Peers,
@@ -50,6 +51,7 @@ pub(crate) struct ReplicaRetirement {
     pub(crate) groups: Arc<Groups>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) health: Arc<LocalHealth>,
 }
 
 impl ReplicaRetirement {
@@ -85,13 +87,13 @@ impl ReplicaRetirement {
             return;
         }
         if removed > Some(replica.epoch())
-            && (self.groups.is_disowned() || !is_rebuilt(&self.groups, &self.peers, shard).await)
+            && !may_delete_spare(&self.groups, &self.peers, &self.health, [shard]).await
         {
             return;
         }
         let fence = slot.fence().await;
         let is_same = slot.replica().is_some_and(|now| now.id() == id);
-        if is_same && slot.epoch() == replica.epoch() {
+        if is_same && slot.epoch() == replica.epoch() && !self.groups.should_hold(shard) {
             delete_replica(replica).await;
             fence.replace(replica.epoch(), None);
             tracing::debug!(%shard, "replica deleted: other nodes hold the shard");

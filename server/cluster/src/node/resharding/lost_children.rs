@@ -2,7 +2,8 @@
 //!
 //! The map lacks such a shard, so its replica is [outdated](crate::cluster_map::ClusterMap::shard_epoch), and no leader
 //! will ever retire it. The replica is kept while the cluster may still need it: the recovery may have lost only the
-//! map's record of the split, and not the parent's decision.
+//! map's record of the split, and not the parent's decision. A further recovery may also fall back to a parent that has
+//! split.
 
 use trandb_engine::ShardId;
 
@@ -11,6 +12,7 @@ use crate::{
     ids::GroupId,
     node::{
         names::group_list,
+        recovery::may_delete_spare,
         replicas::{
             catch_up::has_current_map,
             replica::{Replica, delete_replica},
@@ -22,13 +24,14 @@ use crate::{
 impl Resharder {
     pub(super) async fn delete_lost_children(&self) {
         let groups = &self.groups;
+        let (peers, health) = (&self.admin.peers, &self.admin.local_shards.health);
         let placed = groups.map(|map| map.placed_shards().len());
         let unplaced = groups.shards().skip(placed);
         let outdated: Vec<_> = unplaced.filter(|(_, it)| it.has_outdated_state()).collect();
         // An evicted node gets no further replicas, so its map has all shards that it may hold.
         if outdated.is_empty()
-            || groups.is_disowned()
-            || !(groups.is_evicted() || has_current_map(groups, &self.admin.peers).await)
+            || !(groups.is_evicted() || has_current_map(groups, peers).await)
+            || !may_delete_spare(groups, peers, health, groups.layout.get().shards()).await
         {
             return;
         }

@@ -42,6 +42,13 @@ pub(crate) enum Record<C> {
         addr: String,
         protocol: ProtocolVersion,
     },
+    /// Like [`RecoverAtVersion`](Self::RecoverAtVersion). The replica's state is first replaced by the one in a `chunk`.
+    RecoverFrom {
+        epoch: Epoch,
+        addr: String,
+        protocol: Option<ProtocolVersion>,
+        chunk: Vec<u8>,
+    },
 }
 
 /// The first chunk of a snapshot file. The chunks of the state follow, if there is a replica.

@@ -101,9 +101,8 @@ impl<S: StateMachine> Replay<S> {
             }
             (Record::Truncate(index), Some(replica)) => replica.log.truncate_from(index),
             (Record::Abstain(abstains), Some(replica)) => replica.log.set_abstains(abstains),
-            (Record::Recover { epoch, addr }, Some(replica)) => {
-                self.slot.epoch = epoch;
-                self.replica = Some(replica.take_over(Restart::in_epoch(epoch), addr, lifecycle));
+            (Record::Recover { epoch, addr }, _) => {
+                self.recover(Restart::in_epoch(epoch), addr, None, lifecycle);
             }
             (
                 Record::RecoverAtVersion {
@@ -111,15 +110,38 @@ impl<S: StateMachine> Replay<S> {
                     addr,
                     protocol,
                 },
-                Some(replica),
+                _,
             ) => {
                 let protocol = Some(protocol);
-                self.slot.epoch = epoch;
-                self.replica =
-                    Some(replica.take_over(Restart { epoch, protocol }, addr, lifecycle));
+                self.recover(Restart { epoch, protocol }, addr, None, lifecycle);
+            }
+            (
+                Record::RecoverFrom {
+                    epoch,
+                    addr,
+                    protocol,
+                    chunk,
+                },
+                _,
+            ) => {
+                let state = S::restore_chunk(&mut S::Restorer::default(), &chunk);
+                let state = state.ok().flatten().ok_or(InvalidRecord::Newer)?;
+                self.recover(Restart { epoch, protocol }, addr, Some(state), lifecycle);
             }
         }
         Ok(())
+    }
+
+    fn recover(
+        &mut self,
+        restart: Restart,
+        addr: String,
+        newer: Option<S>,
+        lifecycle: &impl StateLifecycle<S>,
+    ) {
+        self.slot.epoch = restart.epoch;
+        let stopped = self.replica.take();
+        self.replica = stopped.map(|it| it.take_over(restart, addr, newer, lifecycle));
     }
 
     fn append(

@@ -98,17 +98,28 @@ impl GroupStore {
         self.append(&Record::<()>::Slot(*slot));
     }
 
-    /// Records that the replica continues as the sole voter of a new epoch.
-    pub(crate) fn recover_replica(&self, Restart { epoch, protocol }: Restart, addr: String) {
+    /// Records that the replica continues as the sole voter of a new epoch, from its own state or the one in `chunk`.
+    pub(crate) fn recover_replica(
+        &self,
+        Restart { epoch, protocol }: Restart,
+        addr: String,
+        chunk: Option<Vec<u8>>,
+    ) {
         let mut slot = self.slot();
         slot.epoch = epoch;
-        self.append::<()>(&match protocol {
-            Some(protocol) => Record::RecoverAtVersion {
+        self.append::<()>(&match (protocol, chunk) {
+            (_, Some(chunk)) => Record::RecoverFrom {
+                epoch,
+                addr,
+                protocol,
+                chunk,
+            },
+            (Some(protocol), None) => Record::RecoverAtVersion {
                 epoch,
                 addr,
                 protocol,
             },
-            None => Record::Recover { epoch, addr },
+            (None, None) => Record::Recover { epoch, addr },
         });
     }
 
