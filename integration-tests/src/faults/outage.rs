@@ -10,7 +10,7 @@ use trandb_database::{Database, Shards};
 use trandb_engine::{Condition, ShardId};
 
 /// The length of an outage.
-const LENGTH: Duration = Duration::from_secs(30);
+pub(crate) const LENGTH: Duration = Duration::from_secs(30);
 
 /// The time for which the bystander may wait in all. The first transaction and the first snapshot of each service hold
 /// their locks until the shard has failed to answer.

@@ -12,7 +12,7 @@ use trandb_model::{
 
 use super::Clock;
 use crate::{
-    faults::restarts::Restarts,
+    faults::{outage, restarts::Restarts},
     scenario::{ClusterPlan, Operation, Scenario, Setup},
 };
 
@@ -72,6 +72,10 @@ pub(super) fn of(
             || has_operation(|it| matches!(it, Operation::LeapClock(..) | Operation::Recover(..)))
             || scenario.deployment().is_some_and(|it| it.begins_alone),
         has_earlier_run: false,
+        outage: scenario
+            .shard_faults
+            .outage
+            .map_or(Duration::ZERO, |_| outage::LENGTH),
         age_error: plan
             .filter(|plan| !plan.holds_messages())
             .map(|_| AGE_ERROR),

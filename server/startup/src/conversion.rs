@@ -25,6 +25,7 @@ use trandb_cluster::{
     bootstrap::JOIN_ONLY,
     limits::SHARDS_MAX,
     node::{Config, FirstNode},
+    protocol::SUPPORTED,
 };
 use trandb_engine::ShardId;
 use trandb_local::persistence::{
@@ -52,6 +53,8 @@ pub fn convert(
     check(directory, config)?;
     let mut config = config.clone();
     config.cluster.partitioning = stored_partitioning(directory, &config.cluster.partitioning)?;
+    // The data may need every feature. At a held version nobody could end a claim.
+    config.cluster.protocol = SUPPORTED.newest;
     let (cluster, node) = (&config.cluster, FirstNode(&config));
     let left = number(directory, UNCONVERTED)?.unwrap_or(cluster.shards.get());
     let (journal, shards) = match NonZeroU16::new(left) {

@@ -50,6 +50,8 @@ pub struct Environment {
     pub may_drop_changes: bool,
     /// Whether an earlier run has used the keys. An old replica may still show them.
     pub has_earlier_run: bool,
+    /// The time for which one shard of a single server is down.
+    pub outage: Duration,
     /// The most by which the reported age of a stale read is too low. `None` if there is no bound.
     pub age_error: Option<Duration>,
     /// The limits of sizes.

@@ -48,8 +48,9 @@ fn check_lifetime(
     // Each shard expires a snapshot at a different moment. So a successful request to end it proves nothing once it may
     // have expired.
     let is_effective = |end: &&&Record| end.reply == Reply::Done && !may_have_expired(end);
+    let lateness = LATENESS + environment.tolerance.late + environment.outage;
     let has_ended = |record: &Record| {
-        opening.completed.time + ttl + LATENESS + environment.tolerance.late < record.invoked.time
+        opening.completed.time + ttl + lateness < record.invoked.time
             || ends
                 .iter()
                 .filter(is_effective)

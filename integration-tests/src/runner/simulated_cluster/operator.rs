@@ -73,7 +73,9 @@ impl Simulation<'_> {
     /// Only a recovery may raise the protocol version while a founder holds it, even if that founder is down.
     fn check_held_version(&self) -> Result<(), String> {
         let plan = &self.context.plan;
-        let Some((held, map)) = plan.held_protocol.zip(self.newest_map()) else {
+        // A converted server begins at the newest version.
+        let held = plan.held_protocol.filter(|_| plan.initial_hosts > 1);
+        let Some((held, map)) = held.zip(self.newest_map()) else {
             return Ok(());
         };
         let holds = |host: &usize| {
@@ -291,8 +293,12 @@ impl Simulation<'_> {
         if let Some(process) = self.cluster.lock().processes.get(&host) {
             process.stop.notify_one();
         }
-        let status = self.cluster.lock().node(host).and_then(Node::status);
+        // The node may join its cluster while it stops.
+        let mut status = None;
         self.run_until(self.now() + WHOLE_WITHIN, "a node does not stop", |run| {
+            if status.is_none() {
+                status = run.cluster.lock().node(host).and_then(Node::status);
+            }
             run.running_hosts().contains(&host).then(|| host_name(host))
         })?;
         if let Some(status) = status {

@@ -438,6 +438,7 @@ async fn execute<S: Shards>(
         }
         Err(ShardError::DiskFull) => match Box::pin(is_repeat(&*shards, shard, &command)).await {
             // An earlier copy is in the log. The coordinator then asks for its outcome, which needs no value.
+            // If the log has no room even for that, the home counts as down.
             Ok(true) => (failure_input(call, ShardError::Unknown), None),
             Ok(false) => failed(ShardError::DiskFull),
             Err(_) => failed(ShardError::Unavailable),
@@ -446,7 +447,7 @@ async fn execute<S: Shards>(
     }
 }
 
-/// Whether `command` is the `Commit` of a transaction that `home` has already decided.
+/// Whether `command` asks `home` to decide a transaction that it has already decided.
 async fn is_repeat(
     shards: &impl Shards,
     home: ShardId,
@@ -454,6 +455,7 @@ async fn is_repeat(
 ) -> Result<bool, ShardError> {
     let transaction = match command.unstamped() {
         Command::Commit(commit) if commit.retain_outcome => commit.transaction,
+        Command::Resolve(resolve) => resolve.transaction,
         _ => return Ok(false),
     };
     let deadline = sync::Instant::now() + LOCK_WAIT_MAX;

@@ -233,7 +233,9 @@ impl Coordinator {
     pub fn choose_highest_home(&mut self) {
         if self.is_between_attempts() && !self.transaction.retain_outcome {
             self.transaction.body = self.transaction.body.clone().with_highest_home();
-            self.home = self.transaction.body.home(self.shards);
+            // The first home may have had no key.
+            let body = &self.transaction.body;
+            (self.home, self.parts) = (body.home(self.shards), body.parts(self.shards));
         }
     }
 
@@ -593,6 +595,11 @@ impl Coordinator {
                     return self.finish(TransactionOutcome::Unknown, Vec::new());
                 }
                 let effects = self.send_finalize(Decision::Abort, now);
+                // The home may have recorded the failure of an earlier copy, which a repeat must get (I23).
+                if self.transaction.retain_outcome && reason.is_permanent() {
+                    self.expires = self.clock.after(self.time_of_attempt());
+                    return self.retry_or_finish(AbortReason::Busy(None), effects);
+                }
                 self.retry_or_finish(reason, effects)
             }
             Reply::Refused(Refusal::Moved) | Reply::Busy { .. } if reason.is_permanent() => {
@@ -664,6 +671,18 @@ impl Coordinator {
                 effects
             }
             HomeDecision::AttemptAborted => self.retry_or_finish(reason, effects),
+            // Without a client's id the home records no cause. The lost reply may have named a check or a claim.
+            HomeDecision::Aborted { .. }
+                if !self.transaction.retain_outcome
+                    && matches!(
+                        reason,
+                        AbortReason::CommitLost | AbortReason::Unavailable(_)
+                    ) =>
+            {
+                let outcome =
+                    TransactionOutcome::NotCommitted(NotCommittedReason::ShardUnavailable);
+                self.finish(outcome, effects)
+            }
             HomeDecision::Aborted { failed } => {
                 let failure = match details {
                     Some(ReplyExtension::Failure(recorded)) => recorded,
