@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use trandb_engine::ShardId;
 
 use crate::{cluster_map::IncarnationId, ids::Epoch};
 
@@ -78,8 +79,23 @@ pub(crate) struct Timelines {
     ended: Vec<TimelinePoint>,
     /// Whether the present timeline is [settling](crate::cluster_map::ClusterMap::is_settling).
     pub(crate) is_settling: bool,
-    /// Each number of shards at which the map has settled, with the last epoch of the members group in which it did.
-    pub(crate) settled: BTreeMap<u16, Epoch>,
+    /// The last settlement at each number of shards.
+    pub(crate) settled: BTreeMap<u16, Settlement>,
+}
+
+/// The epochs in which all shards have told their splits. The further splits of earlier replicas are undone.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Settlement {
+    pub(crate) members_epoch: Epoch,
+    pub(crate) shard_epochs: Vec<Epoch>,
+}
+
+impl Settlement {
+    /// Whether a replica of `shard` in `epoch` was outdated by then.
+    pub(crate) fn follows(&self, shard: ShardId, epoch: Epoch) -> bool {
+        let told_in = self.shard_epochs.get(usize::from(shard.0));
+        told_in.is_some_and(|told_in| epoch < *told_in)
+    }
 }
 
 impl Timelines {

@@ -88,7 +88,7 @@ pub enum MapCommand {
     /// Ends the [settling](super::ClusterMap::is_settling). In this epoch of the cluster, each of this many shards has
     /// told its splits.
     Settle(Epoch, NonZeroU16),
-    /// Takes the last [`Settle`](Self::Settle) back. A recovery is about to fall back to a replica that was not asked.
+    /// Takes the last [`Settle`](Self::Settle) back. Only replicas from before it are left.
     Unsettle,
 }
 

@@ -13,7 +13,7 @@ use trandb_engine::ShardId;
 use super::{ClusterMap, IncarnationId, MapReply, Placement};
 use crate::{
     ids::{Epoch, NodeId},
-    timeline::{History, TimelineId},
+    timeline::{History, Settlement, TimelineId},
 };
 
 /// The bits of the cluster's epoch that count the recoveries of shards. The epoch of the members group lies above them.
@@ -88,26 +88,34 @@ impl ClusterMap {
             return MapReply::Invalid;
         }
         if std::mem::take(&mut self.timelines.is_settling) {
-            self.timelines
-                .settled
-                .insert(shards.get(), self.members_group.epoch);
+            let told = self.shards.iter().take(shards.get().into());
+            let settlement = Settlement {
+                members_epoch: self.members_group.epoch,
+                shard_epochs: told.map(|it| it.epoch).collect(),
+            };
+            self.timelines.settled.insert(shards.get(), settlement);
             self.version += 1;
         }
         MapReply::Ack
     }
 
-    /// Whether the map must settle again if `shard` continues from a replica of `epoch`. A replica that an earlier
-    /// recovery has passed over may have split, and needs its lost children.
-    pub fn is_unsettled_by(&self, shard: ShardId, epoch: Epoch) -> bool {
-        let is_passed_over = |it: &Placement| it.survivor != NodeId::NONE && epoch < it.epoch;
-        self.placement(shard).is_some_and(is_passed_over)
-            && self
-                .timelines
-                .settled
-                .contains_key(&self.shard_count().get())
+    /// Whether a recovery has undone a split of a replica of `shard` in `epoch`, which proves `proven_count` shards.
+    pub(crate) fn has_undone(&self, shard: ShardId, epoch: Epoch, proven_count: u16) -> bool {
+        let mut without_the_split = self.timelines.settled.range(..proven_count);
+        without_the_split.any(|(_, it)| it.follows(shard, epoch))
     }
 
-    pub(super) fn unsettle(&mut self) -> MapReply {
+    /// Whether nothing builds on the last settlement: no further child, and none of these `replicas`.
+    pub(crate) fn may_unsettle(&self, replicas: impl Iterator<Item = (ShardId, Epoch)>) -> bool {
+        let count = self.shard_count().get();
+        let last = self.timelines.settled.get(&count);
+        let mut replicas = replicas.filter(|(shard, _)| shard.0 < count);
+        self.next_child().is_none()
+            && last.is_some_and(|it| replicas.all(|(shard, epoch)| it.follows(shard, epoch)))
+    }
+
+    /// Takes the last settlement back.
+    pub(crate) fn unsettle(&mut self) -> MapReply {
         let count = self.shard_count().get();
         if self.timelines.settled.remove(&count).is_some() {
             self.timelines.is_settling = true;
@@ -120,7 +128,7 @@ impl ClusterMap {
     /// the replicas from before that belong to a lost child with the same id.
     pub fn shard_origin(&self, shard: ShardId) -> Epoch {
         let settled = self.timelines.settled.range(..=shard.0).next_back();
-        let earliest = settled.map_or(Epoch::FIRST, |(_, epoch)| Epoch::founding_in(*epoch));
+        let earliest = settled.map_or(Epoch::FIRST, |(_, it)| Epoch::founding_in(it.members_epoch));
         self.shard_epoch(shard).origin().max(earliest)
     }
 

@@ -64,7 +64,7 @@ pub(crate) enum PeerRequest {
     ReserveMemory(ShardId, u64),
     /// Fetches the receiver's `UsageReport`.
     Usage,
-    /// Like [`ReplicaSummaries`](Self::ReplicaSummaries). Beside each summary stands whether it is that of a partial copy.
+    /// Like [`ReplicaSummaries`](Self::ReplicaSummaries). Each summary comes with the fields that its encoding lacks.
     ///
     /// It is sent at every version: a release before version 13 refuses it as malformed, and so tells its age.
     ReplicaSummariesWithCopies,

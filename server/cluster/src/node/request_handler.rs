@@ -130,8 +130,10 @@ async fn handle_peer_request(
         PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
         PeerRequest::ReplicaSummariesWithCopies => {
             let summaries = replica_summaries(groups).into_iter();
-            let pairs: Vec<_> = summaries.map(|it| (it.is_partial(), it)).collect();
-            encode(&pairs)
+            let rows: Vec<_> = summaries
+                .map(|it| (it.is_partial(), it.proven_count, it))
+                .collect();
+            encode(&rows)
         }
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use trandb_cluster::ids::Epoch;
+use trandb_cluster::{ids::Epoch, node::AdminError};
+use trandb_engine::ShardId;
 use trandb_storage::Fsync;
 
 use super::{
@@ -97,18 +98,48 @@ async fn other_survivor_keeps_the_keys_on_disk() {
     at_each_moment(async |time| lose_one_of_two_survivors(time, cluster()).await).await;
 }
 
-/// Machine 2 misses a split, and is recovered. Machine 1 returns with both halves.
+/// Machine 2 misses a doubling, and is recovered. The dead machine 1 has both halves of each shard.
+async fn with_undone_splits(shards: u16) -> Cluster {
+    let mut cluster = filled(
+        Cluster::new(3)
+            .with_shards(shards, 3)
+            .on_disks(Fsync::Always),
+    )
+    .await;
+    cluster.crash(&[2]);
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.reshard(0, 2 * shards).await, Ok(()));
+    cluster.await_shards(&[0, 1], 2 * shards).await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[0, 1]);
+    cluster.join(2).await;
+    cluster.recover(2, &[0, 1]).await.expect("recovered");
+    sleep(Duration::from_secs(3)).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn undone_split_never_returns_beside_a_rebuilt_shard() {
+    let mut cluster = with_undone_splits(2).await;
+    cluster.join(1).await;
+    let old = |cluster: &Cluster| -> Vec<_> {
+        let epoch = |shard| cluster.node(1).replica(shard, |status, _| status.epoch);
+        (0..2)
+            .map(ShardId)
+            .filter(|it| epoch(*it) == Some(Epoch::FIRST))
+            .collect()
+    };
+    within(20, "one shard is rebuilt", || old(&cluster).len() == 1).await;
+    cluster.crash(&[2]);
+    sleep(Duration::from_secs(3)).await;
+    let refusal = AdminError::WouldStartEmpty(old(&cluster));
+    assert_eq!(cluster.recover(1, &[0, 2]).await, Err(refusal));
+}
+
 #[tokio::test(start_paused = true)]
 async fn returning_node_keeps_the_keys_of_an_undone_split() {
     at_each_moment(async |time| {
-        let mut cluster = filled(Cluster::new(3).on_disks(Fsync::Always)).await;
-        cluster.crash(&[2]);
-        assert_eq!(cluster.reshard(0, 2).await, Ok(()));
-        cluster.await_shards(&[0, 1], 2).await;
-        sleep(Duration::from_secs(1)).await;
-        cluster.crash(&[0, 1]);
-        cluster.join(2).await;
-        cluster.recover(2, &[0, 1]).await.expect("recovered");
+        let mut cluster = with_undone_splits(1).await;
         cluster.join(1).await;
         sleep(time).await;
         let is_copied = has_copy(&cluster, 1);

@@ -210,9 +210,14 @@ impl Reconciler {
         }
         let reports = peers.reports.values();
         let declining = reports.filter(|report| {
+            let failed = report
+                .obstacles
+                .failed_copy
+                .as_ref()
+                .map(|(shard, _)| *shard);
             group
                 .shard()
-                .is_some_and(|shard| report.declined.contains(&shard))
+                .is_some_and(|shard| report.declined.contains(&shard) || failed == Some(shard))
         });
         avoided.extend(declining.map(|report| report.node));
         let step = self.groups.map(|map| {

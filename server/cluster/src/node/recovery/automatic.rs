@@ -61,7 +61,7 @@ impl AutomaticRecovery {
             }
             if self
                 .groups
-                .map(|map| map.is_unsettled_by(shard, summaries[&survivor].epoch))
+                .map(|map| summaries[&survivor].has_undone_split(map, shard))
                 && self
                     .groups
                     .propose_map_change(MapCommand::Unsettle)

@@ -8,6 +8,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use trandb_engine::ShardId;
 
+use super::summaries::proven_count;
 use crate::{
     group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart, StateMachine},
     ids::{Epoch, GroupId, NodeId},
@@ -134,8 +135,13 @@ impl EpochFollower {
     async fn restart_shard(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
         let fence = slot.fence().await;
         let origin = self.groups.map(|map| map.shard_origin(shard));
+        let is_undone = |old: &RaftGroup<Replica>| {
+            let proven_count = proven_count(old);
+            self.groups
+                .map(|map| map.has_undone(shard, old.epoch(), proven_count))
+        };
         let new = match slot.replica() {
-            Some(old) if old.has_log() && old.epoch() >= origin => {
+            Some(old) if old.has_log() && old.epoch() >= origin && !is_undone(&old) => {
                 let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
                 factory
                     .restart_as_sole_voter(

@@ -16,18 +16,19 @@ use crate::{
 pub(super) async fn fetch_summaries(peers: &Peers, to: &Address) -> Option<Vec<ReplicaSummary>> {
     let deadline = || Instant::now() + PEER_REQUEST_TIMEOUT;
     let request = PeerRequest::ReplicaSummariesWithCopies.to_request();
-    let pairs: Vec<_> = match peers.call_unfiltered(to, request, deadline()).await {
+    let rows: Vec<_> = match peers.call_unfiltered(to, request, deadline()).await {
         Err(TransportError::Refused(Refusal::Malformed)) => {
             let request = PeerRequest::ReplicaSummaries.to_request();
             return decode(&peers.call_unfiltered(to, request, deadline()).await.ok()?);
         }
         response => decode(&response.ok()?)?,
     };
-    let join = |(is_partial, summary)| ReplicaSummary {
+    let join = |(is_partial, proven_count, summary)| ReplicaSummary {
         is_partial_copy: Some(is_partial),
+        proven_count,
         ..summary
     };
-    Some(pairs.into_iter().map(join).collect())
+    Some(rows.into_iter().map(join).collect())
 }
 
 pub(super) async fn fetch_map(peers: &Peers, to: &Address) -> Option<ClusterMap> {

@@ -41,6 +41,9 @@ const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 /// Time for the recovered map to record the splits that only the shards remember.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time for the other members to get the recovered map. The leader may try a dead member first.
+const MAP_COPY_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// A group that was restarted from one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecoveredGroup {
@@ -106,6 +109,9 @@ pub(in crate::node) async fn recover(
     }
     recovery.recover_inherited_children().await?;
     recovery.release_shards_of_stopped_members().await;
+    if summaries.len() > 1 && recovery.recovered.iter().any(|it| it.shard.is_none()) {
+        recovery.wait_for_copies_of_the_map().await;
+    }
     Ok(recovery.recovered)
 }
 
@@ -190,6 +196,27 @@ impl ManualRecovery<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Waits until the responding members have stored the recovered map. A further recovery then repeats no epoch.
+    async fn wait_for_copies_of_the_map(&self) {
+        let (groups, until) = (
+            self.groups,
+            self.deadline.min(Instant::now() + MAP_COPY_TIMEOUT),
+        );
+        while Instant::now() + PEER_REQUEST_TIMEOUT < until {
+            let summaries = collect_summaries(groups, self.peers).await;
+            let replicas = summaries_of_group(&summaries, GroupId::MEMBERS);
+            let (epoch, members) =
+                groups.map(|map| (map.members_placement().epoch, map.node_ids()));
+            if replicas
+                .iter()
+                .all(|(node, it)| it.epoch >= epoch || !members.contains(node))
+            {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until the map has placed the children that this node's replicas prove. Their groups need a recovery too.
@@ -310,9 +337,7 @@ impl ManualRecovery<'_> {
         }
         self.raise_protocol(summaries).await?;
         if let Survivors::MostComplete(_, replica) = survivors
-            && self
-                .groups
-                .map(|map| map.is_unsettled_by(shard, replica.epoch))
+            && self.groups.map(|map| replica.has_undone_split(map, shard))
         {
             self.admin
                 .run_at_leader(&AdminCommand::Unsettle, self.deadline)

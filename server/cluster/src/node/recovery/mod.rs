@@ -61,7 +61,8 @@
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
-//! - Data that is not known to be lost is kept until the group goes on without it.
+//! - A split that a recovery has undone returns for all shards, or for none.
+//! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory.
 //!
 //! Tests: `quorum_loss`; `nodes/lost_splits.rs` of `cluster-tests`; `integration-tests/simulation/tests`;
 //! `integration-tests/tests/cluster` with processes.

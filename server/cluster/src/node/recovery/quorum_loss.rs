@@ -34,12 +34,20 @@ pub(in crate::node) struct ReplicaSummary {
     /// whose encoding lacks it.
     #[serde(skip)]
     pub(super) is_partial_copy: Option<bool>,
+    /// The number of shards that its splits prove. 0 without a split, and from a release before version 13.
+    #[serde(skip)]
+    pub(in crate::node) proven_count: u16,
 }
 
 impl ReplicaSummary {
     /// Whether the replica is known to be a partial copy.
     pub(in crate::node) fn is_partial(&self) -> bool {
         self.is_partial_copy == Some(true)
+    }
+
+    /// Whether this replica of `shard` has a split that a recovery has undone.
+    pub(super) fn has_undone_split(&self, map: &ClusterMap, shard: ShardId) -> bool {
+        map.has_undone(shard, self.epoch, self.proven_count)
     }
 
     /// Whether its node runs a release that does not speak version 13.
@@ -206,10 +214,13 @@ pub(super) fn plan_automatic_recovery(
 ) -> Option<(Epoch, NodeId)> {
     let placement = map.recoverable_placement(shard)?;
     let survivors = find_survivors(placement, map.shard_origin(shard), summaries);
+    let is_outdated =
+        matches!(survivors, Survivors::MostComplete(_, it) if it.epoch < placement.epoch);
     let is_allowed = match mode {
         _ if survivors == Survivors::NoData => false,
-        _ if is_blocked_by_abstentions(&survivors, summaries) => true,
         _ if placement.epoch.is_inherited() => true,
+        _ if is_outdated => mode == RecoveryMode::Auto,
+        _ if is_blocked_by_abstentions(&survivors, summaries) => true,
         RecoveryMode::Manual => false,
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
@@ -261,6 +272,7 @@ mod tests {
         ReplicaSummary {
             abstains: false,
             is_partial_copy: Some(false),
+            proven_count: 0,
             epoch: Epoch(1),
             last: Some(LogPosition { term: 1, index }),
             leader: None,
@@ -426,6 +438,17 @@ mod tests {
         assert_eq!(plan(RecoveryMode::AutoIfLeader, &map, &follower), None);
         assert_eq!(plan(RecoveryMode::Manual, &map, &leader), None);
         assert_eq!(plan(RecoveryMode::Auto, &map, &empty()), None, "no data");
+        let _ = map.apply(&MapCommand::Recover {
+            shard: ShardId(0),
+            epoch: Epoch(2),
+            survivor: NodeId(4),
+        });
+        let _ = map.apply(&register(22, "b", 4));
+        let new = empty();
+        let summaries = [(NodeId(1), &leader), (NodeId(5), &new), (NodeId(6), &new)].into();
+        let falls_back =
+            |mode| plan_automatic_recovery(mode, &map, ShardId(0), &summaries).is_some();
+        assert!(falls_back(RecoveryMode::Auto) && !falls_back(RecoveryMode::AutoIfLeader));
     }
 
     #[test]
@@ -536,6 +559,7 @@ mod tests {
     fn only_an_inherited_child_continues_from_a_replica_of_before_the_recovery() {
         let earlier = ReplicaSummary {
             is_partial_copy: Some(false),
+            proven_count: 0,
             epoch: Epoch(3),
             last: Some(LogPosition::default()),
             leader: None,

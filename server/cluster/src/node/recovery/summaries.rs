@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use trandb_engine::{Command, SplitCommand};
+use trandb_engine::{Command, ShardId, Share, SplitCommand};
 
 use super::{inquiries::fetch_summaries, quorum_loss::ReplicaSummary};
 use crate::{
+    cluster_map::ClusterMap,
     group::{Group as _, LogPosition, RaftGroup, Role, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
@@ -26,6 +27,7 @@ impl ReplicaSummary {
             voters: Vec::new(),
             abstains: false,
             is_partial_copy: Some(false),
+            proven_count: 0,
         }
     }
 
@@ -42,6 +44,7 @@ impl ReplicaSummary {
             voters: group.voters(),
             abstains: group.abstains(),
             is_partial_copy: Some(false),
+            proven_count: 0,
         }
     }
 }
@@ -52,6 +55,7 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
     let shards = groups.shards().map(|(shard, slot)| match slot.replica() {
         Some(replica) => ReplicaSummary {
             is_partial_copy: Some(shard.0 >= founding && !has_last_page(&replica)),
+            proven_count: proven_count(&replica),
             ..ReplicaSummary::new(&replica)
         },
         None => ReplicaSummary::empty(slot.epoch()),
@@ -59,6 +63,12 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
     std::iter::once(ReplicaSummary::new(&groups.members_group()))
         .chain(shards)
         .collect()
+}
+
+/// The number of shards that the splits of a replica prove; 0 without a split.
+pub(super) fn proven_count(replica: &RaftGroup<Replica>) -> u16 {
+    let share = replica.read_with(|it| it.shard().share());
+    share.map_or(0, Share::proven_count)
 }
 
 /// Whether the replica of a child has the last page of its split, once it has applied its whole log.
@@ -99,7 +109,28 @@ pub(super) async fn collect_summaries(
     });
     let mut summaries: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().collect();
     summaries.insert(groups.node, replica_summaries(groups));
+    if groups.map(ClusterMap::cluster_epoch) > Epoch::FIRST {
+        hide_undone_splits(groups.map(Clone::clone), &mut summaries);
+    }
     summaries
+}
+
+/// Lets the replicas with undone splits count as empty, unless nothing is left of the recovery that has undone them.
+///
+/// One such replica would bring the splits back for all shards. So either all shards go back, or none.
+fn hide_undone_splits(mut map: ClusterMap, summaries: &mut BTreeMap<NodeId, Vec<ReplicaSummary>>) {
+    let of_shards = summaries
+        .values_mut()
+        .flat_map(|all| (0..).map(ShardId).zip(all.iter_mut().skip(1)));
+    let replicas: Vec<_> = of_shards.filter(|(_, it)| it.last.is_some()).collect();
+    if map.may_unsettle(replicas.iter().map(|(shard, it)| (*shard, it.epoch))) {
+        let _ = map.unsettle();
+    }
+    for (shard, replica) in replicas {
+        if replica.has_undone_split(&map, shard) {
+            *replica = ReplicaSummary::empty(replica.epoch);
+        }
+    }
 }
 
 /// Whether some node knows of a later recovery of the members group. This node's map must then recover no shard: the

@@ -42,7 +42,7 @@ pub(crate) enum Record<C> {
         addr: String,
         protocol: ProtocolVersion,
     },
-    /// Like [`RecoverAtVersion`](Self::RecoverAtVersion). The replica's state is first replaced by the one in a `chunk`.
+    /// Like [`RecoverAtVersion`](Self::RecoverAtVersion). The replica first takes the state in `chunk`.
     RecoverFrom {
         epoch: Epoch,
         addr: String,
