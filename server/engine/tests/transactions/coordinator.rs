@@ -392,6 +392,29 @@ fn first_result_of_a_call_counts() {
 }
 
 #[test]
+fn abort_with_a_lost_cause_is_no_conflict() {
+    let mut running = start_without_id("a@0=1");
+    let _ = running.failed(Step::Commit, HOME, SendFailure::Unknown);
+    let effects = running.replied(Step::Resolve, HOME, transaction_aborted());
+    let outcome = TransactionOutcome::NotCommitted(NotCommittedReason::ShardUnavailable);
+    assert_eq!(effects, [Effect::Respond(outcome), Effect::Done]);
+}
+
+#[test]
+fn failure_under_an_id_waits_for_the_record_of_its_home() {
+    let mut running = start_on_three_shards();
+    let failed = vec![failed_check("b@1")];
+    let _ = running.votes(Reply::VoteNo { failed }, yes());
+    let clock = LogTime(3_600_000);
+    let effects = running.replied(
+        Step::Resolve,
+        HOME,
+        Reply::Refused(Refusal::Expired { clock }),
+    );
+    assert_eq!(effects, [Effect::RetryLater { holder: None }]);
+}
+
+#[test]
 fn silent_home_after_commit_means_unknown() {
     let mut entered = start_on_three_shards();
     let _ = entered.votes(yes(), yes());
@@ -404,13 +427,24 @@ fn silent_home_after_commit_means_unknown() {
     );
 
     let refused = SendFailure::NotLogged(NotCommittedReason::MemoryFull);
-    let mut not_entered = start_on_three_shards();
-    let _ = not_entered.votes(yes(), yes());
-    let effects = not_entered.failed(Step::Commit, HOME, refused);
-    assert!(aborts_only_the_attempt(&effects));
-    let effects = not_entered.failed(Step::Resolve, HOME, SendFailure::Unknown);
-    let outcome = TransactionOutcome::NotCommitted(NotCommittedReason::MemoryFull);
-    assert_eq!(effects, [Effect::Respond(outcome), Effect::Done]);
+    // With an id, the silent home may have the outcome of an earlier copy.
+    for (mut not_entered, reason) in [
+        (
+            start_without_id("a@0=1 b@1=2 c@2=3"),
+            NotCommittedReason::MemoryFull,
+        ),
+        (
+            start_on_three_shards(),
+            NotCommittedReason::ShardUnavailable,
+        ),
+    ] {
+        let _ = not_entered.votes(yes(), yes());
+        let effects = not_entered.failed(Step::Commit, HOME, refused);
+        assert!(aborts_only_the_attempt(&effects));
+        let effects = not_entered.failed(Step::Resolve, HOME, SendFailure::Unknown);
+        let outcome = TransactionOutcome::NotCommitted(reason);
+        assert_eq!(effects, [Effect::Respond(outcome), Effect::Done]);
+    }
 
     // A single shard holds nothing of the attempt.
     let mut alone = start("a@0=1");
