@@ -101,6 +101,8 @@ impl Invariants {
     /// Announces that a node starts from an earlier copy of its disk.
     pub fn expect_earlier_disk(&mut self) {
         self.persistent_state = PersistentState::default();
+        self.progress
+            .retain(|process, _| self.live.contains(process));
     }
 
     /// Checks all live nodes. Each comes with its host and the number of its process. `check` gets
