@@ -110,13 +110,18 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
     // Under faults the locks of a refused transaction may stay for a while, and make it look as if it were in progress.
     let may_be_in_progress = !is_committed && has_faults;
     // An abort that has reached only some shards refuses the transaction without leaving an outcome at its home.
-    let is_partial_abort = |record: &&Record| {
-        matches!(record.request.call, Call::Abort(_)) && record.reply.is_undecided()
+    let may_be_unknown = |query: &Record| {
+        let mut aborts = records
+            .iter()
+            .filter(|it| matches!(it.request.call, Call::Abort(_)));
+        let is_under_way =
+            |abort: &Record| abort.invoked < decided.completed && query.invoked < abort.completed;
+        !is_committed && aborts.any(|it| it.reply.is_undecided() || is_under_way(it))
     };
-    let may_be_unknown = !is_committed && records.iter().any(is_partial_abort);
     let is_forgotten = |record: &&Record| {
         let is_in_progress = record.reply == Reply::Outcome(None) && !may_be_in_progress;
-        let is_unknown = record.reply.code() == Some("transaction_not_found") && !may_be_unknown;
+        let is_unknown =
+            record.reply.code() == Some("transaction_not_found") && !may_be_unknown(record);
         decided.completed < record.invoked && (is_in_progress || is_unknown)
     };
     if records.iter().any(is_forgotten) {

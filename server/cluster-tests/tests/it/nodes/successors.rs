@@ -98,8 +98,9 @@ async fn other_survivor_keeps_the_keys_on_disk() {
     at_each_moment(async |time| lose_one_of_two_survivors(time, cluster()).await).await;
 }
 
-/// Machine 2 misses a doubling, and is recovered. The dead machine 1 has both halves of each shard.
-async fn with_undone_splits(shards: u16) -> Cluster {
+/// Machine 2 misses a doubling, and is recovered. The dead machine 1 has both halves of each shard. It has run
+/// for the `aftermath` of the last decision.
+async fn with_undone_splits(shards: u16, aftermath: Duration) -> Cluster {
     let mut cluster = filled(
         Cluster::new(3)
             .with_shards(shards, 3)
@@ -109,8 +110,13 @@ async fn with_undone_splits(shards: u16) -> Cluster {
     cluster.crash(&[2]);
     sleep(Duration::from_secs(3)).await;
     assert_eq!(cluster.reshard(0, 2 * shards).await, Ok(()));
-    cluster.await_shards(&[0, 1], 2 * shards).await;
-    sleep(Duration::from_secs(1)).await;
+    while [0, 1]
+        .iter()
+        .all(|at| cluster.router(*at).layout().count().get() < 2 * shards)
+    {
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep(aftermath).await;
     cluster.crash(&[0, 1]);
     cluster.join(2).await;
     cluster.recover(2, &[0, 1]).await.expect("recovered");
@@ -120,7 +126,7 @@ async fn with_undone_splits(shards: u16) -> Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn undone_split_never_returns_beside_a_rebuilt_shard() {
-    let mut cluster = with_undone_splits(2).await;
+    let mut cluster = with_undone_splits(2, Duration::from_secs(2)).await;
     cluster.join(1).await;
     let old = |cluster: &Cluster| -> Vec<_> {
         let epoch = |shard| cluster.node(1).replica(shard, |status, _| status.epoch);
@@ -139,7 +145,7 @@ async fn undone_split_never_returns_beside_a_rebuilt_shard() {
 #[tokio::test(start_paused = true)]
 async fn returning_node_keeps_the_keys_of_an_undone_split() {
     at_each_moment(async |time| {
-        let mut cluster = with_undone_splits(1).await;
+        let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;
         cluster.join(1).await;
         sleep(time).await;
         let is_copied = has_copy(&cluster, 1);
@@ -152,6 +158,17 @@ async fn returning_node_keeps_the_keys_of_an_undone_split() {
         is_copied
     })
     .await;
+}
+
+/// The disk does not tell that the last entries are committed.
+#[tokio::test(start_paused = true)]
+async fn split_counts_even_if_its_decision_is_only_logged() {
+    for aftermath_ms in [0, 20, 60] {
+        let mut cluster = with_undone_splits(1, Duration::from_millis(aftermath_ms)).await;
+        cluster.join(1).await;
+        cluster.crash(&[2]);
+        assert_recovers(&cluster, 1, &[0, 2]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

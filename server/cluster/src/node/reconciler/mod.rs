@@ -210,14 +210,11 @@ impl Reconciler {
         }
         let reports = peers.reports.values();
         let declining = reports.filter(|report| {
-            let failed = report
-                .obstacles
-                .failed_copy
-                .as_ref()
-                .map(|(shard, _)| *shard);
+            // A report names only one of its failed copies.
+            let cannot_store = report.obstacles.failed_copy.is_some();
             group
                 .shard()
-                .is_some_and(|shard| report.declined.contains(&shard) || failed == Some(shard))
+                .is_some_and(|shard| cannot_store || report.declined.contains(&shard))
         });
         avoided.extend(declining.map(|report| report.node));
         let step = self.groups.map(|map| {

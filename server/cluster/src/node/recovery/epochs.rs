@@ -136,7 +136,7 @@ impl EpochFollower {
         let fence = slot.fence().await;
         let origin = self.groups.map(|map| map.shard_origin(shard));
         let is_undone = |old: &RaftGroup<Replica>| {
-            let proven_count = proven_count(old);
+            let proven_count = proven_count(&self.groups, shard, old);
             self.groups
                 .map(|map| map.has_undone(shard, old.epoch(), proven_count))
         };

@@ -55,7 +55,7 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
     let shards = groups.shards().map(|(shard, slot)| match slot.replica() {
         Some(replica) => ReplicaSummary {
             is_partial_copy: Some(shard.0 >= founding && !has_last_page(&replica)),
-            proven_count: proven_count(&replica),
+            proven_count: proven_count(groups, shard, &replica),
             ..ReplicaSummary::new(&replica)
         },
         None => ReplicaSummary::empty(slot.epoch()),
@@ -65,10 +65,30 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
         .collect()
 }
 
-/// The number of shards that the splits of a replica prove; 0 without a split.
-pub(super) fn proven_count(replica: &RaftGroup<Replica>) -> u16 {
+/// The number of shards that a replica of `shard` may prove, once it has applied its whole log; 0 without a split.
+pub(super) fn proven_count(groups: &Groups, shard: ShardId, replica: &RaftGroup<Replica>) -> u16 {
+    // The log comes first: its commands may be applied meanwhile.
+    let log = replica.unapplied_commands();
     let share = replica.read_with(|it| it.shard().share());
-    share.map_or(0, Share::proven_count)
+    let modulus = share.map_or(groups.layout.founding().count(), |it| it.modulus);
+    let next_child = shard.0 + modulus.get();
+    let logged = log.filter_map(|command| match command.unstamped() {
+        Command::Split(step) => proven_by(step, next_child),
+        _ => None,
+    });
+    logged
+        .chain(share.map(Share::proven_count))
+        .max()
+        .unwrap_or(0)
+}
+
+fn proven_by(step: &SplitCommand, next_child: u16) -> Option<u16> {
+    match step {
+        SplitCommand::Partitioned(_, step) => proven_by(step, next_child),
+        SplitCommand::Decide(_) => Some(next_child + 1),
+        SplitCommand::Confirm(share) => Some(share.proven_count()),
+        _ => None,
+    }
 }
 
 /// Whether the replica of a child has the last page of its split, once it has applied its whole log.
