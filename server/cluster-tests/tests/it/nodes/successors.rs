@@ -160,6 +160,21 @@ async fn returning_node_keeps_the_keys_of_an_undone_split() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn lost_child_stays_throughout_a_long_copy() {
+    let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;
+    for name in KEYS..10 * KEYS {
+        cluster.write(2, &name.to_string(), &large_text()).await;
+    }
+    cluster.start(0);
+    cluster.join(1).await;
+    within(30, "the child is deleted", || {
+        cluster.node(1).replica(ShardId(1), |_, _| ()).is_none()
+    })
+    .await;
+    assert!(has_copy(&cluster, 0) || has_copy(&cluster, 1));
+}
+
 /// The disk does not tell that the last entries are committed.
 #[tokio::test(start_paused = true)]
 async fn split_counts_even_if_its_decision_is_only_logged() {
