@@ -95,6 +95,8 @@ pub enum SplitObstacle {
     AbortsFull,
     /// The budget for outcomes has no room for copies of those from before the partitions.
     OutcomesFull,
+    /// The cluster was recovered, and this shard has no second copy.
+    SoleCopy(ShardId),
 }
 
 /// The condition of a node's disk.

@@ -142,11 +142,11 @@ pub enum AdminError {
     /// No leader confirmed the command in time: it may have run, or may still run.
     #[error("no leader answered in time: the change may still happen, see /cluster")]
     Unknown,
-    /// No node that answers has any data of these shards, and the operator has not accepted that.
+    /// No node that answers has a usable replica of these shards, and the operator has not accepted that.
     #[error(
-        "no node that answers has any data of shard {shards}: start a node that has it, or accept the loss of \
-         all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). Other \
-         groups may wait for this decision",
+        "no node that answers has a usable replica of shard {shards}: start a node that has one, or accept the \
+         loss of all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). \
+         Other groups may wait for this decision",
         shards = listed(.0)
     )]
     WouldStartEmpty(Vec<ShardId>),

@@ -105,13 +105,21 @@ impl ClusterMap {
         without_the_split.any(|(_, it)| it.follows(shard, epoch))
     }
 
-    /// Whether nothing builds on the last settlement: no further child, and none of these `replicas`.
-    pub(crate) fn may_unsettle(&self, replicas: impl Iterator<Item = (ShardId, Epoch)>) -> bool {
+    /// Whether nothing builds on the last settlement: no child that was founded since, and none of these `replicas`.
+    pub(crate) fn may_unsettle(
+        &self,
+        mut replicas: impl Iterator<Item = (ShardId, Epoch)>,
+    ) -> bool {
         let count = self.shard_count().get();
-        let last = self.timelines.settled.get(&count);
-        let mut replicas = replicas.filter(|(shard, _)| shard.0 < count);
-        self.next_child().is_none()
-            && last.is_some_and(|it| replicas.all(|(shard, epoch)| it.follows(shard, epoch)))
+        let Some(last) = self.timelines.settled.get(&count) else {
+            return false;
+        };
+        self.founded_shards().all(|shard| shard.0 < count)
+            && replicas.all(|(shard, epoch)| {
+                let is_lost_child =
+                    shard.0 >= count && epoch < Epoch::founding_in(last.members_epoch);
+                is_lost_child || last.follows(shard, epoch)
+            })
     }
 
     /// Takes the last settlement back.
@@ -139,15 +147,26 @@ impl ClusterMap {
         self.placement(shard).map_or(unplaced, |it| it.epoch)
     }
 
-    /// The next child, while its parent has yet to tell whether it has decided the split.
+    /// The next child of a recovered map, until the map founds it or records its split.
     pub fn unsettled_child(&self) -> Option<ShardId> {
         let (child, _) = self.next_child()?;
         self.shard_epoch(child).is_inherited().then_some(child)
     }
 
-    /// Whether a child waits for its parent's word, or for its recovery.
+    /// Whether a child waits for its recovery.
     pub fn has_inherited_child(&self) -> bool {
-        self.shards.iter().any(|it| it.epoch.is_inherited())
+        self.founded_shards()
+            .any(|shard| self.shard_epoch(shard).is_inherited())
+    }
+
+    /// The placed shards without the [unsettled child](Self::unsettled_child), which has no group yet.
+    pub(crate) fn founded_shards(&self) -> impl Iterator<Item = ShardId> {
+        self.placed_shards().filter(|shard| self.is_founded(*shard))
+    }
+
+    /// Whether `shard` is one of the [founded shards](Self::founded_shards).
+    pub(crate) fn is_founded(&self, shard: ShardId) -> bool {
+        self.recoverable_placement(shard).is_some()
     }
 
     /// The placement of a shard that may be recovered.

@@ -100,6 +100,21 @@ pub(super) async fn recovered_without_the_splits(recovery: Recovery) -> Cluster 
     cluster
 }
 
+/// Splits the survivor's shard. With one replica the split waits for no second copy.
+async fn reshard_alone(cluster: &Cluster) {
+    let set_replicas = async |count: u8| {
+        let count = count.try_into().expect("not 0");
+        assert_eq!(
+            cluster.node(SURVIVOR).set_replicas(count, after(5)).await,
+            Ok(())
+        );
+    };
+    set_replicas(1).await;
+    assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
+    cluster.await_shards(&[SURVIVOR], 2).await;
+    set_replicas(3).await;
+}
+
 fn holds_child(cluster: &Cluster, at: usize) -> bool {
     (1..4).any(|shard| {
         cluster
@@ -154,8 +169,7 @@ async fn running_nodes_forget_their_splits_when_the_network_is_back() {
 async fn nodes_that_start_behind_a_broken_link_bring_back_no_child() {
     for recovery in RECOVERIES {
         let mut cluster = recovered_without_the_splits(recovery).await;
-        assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
-        cluster.await_shards(&[SURVIVOR], 2).await;
+        reshard_alone(&cluster).await;
         fill(&cluster, SURVIVOR, "newer").await;
         cluster.network.isolate(&[SURVIVOR]);
         cluster.start_all();
@@ -189,8 +203,7 @@ async fn survivor_restarts_with_the_map_of_its_recovery() {
 async fn lost_child_never_joins_a_later_child() {
     for recovery in RECOVERIES {
         let cluster = recovered_without_the_splits(recovery).await;
-        assert_eq!(cluster.reshard(SURVIVOR, 2).await, Ok(()));
-        cluster.await_shards(&[SURVIVOR], 2).await;
+        reshard_alone(&cluster).await;
         fill(&cluster, SURVIVOR, "newer").await;
         let cluster = cluster.run().await;
         cluster.await_shards(&ALL, 2).await;

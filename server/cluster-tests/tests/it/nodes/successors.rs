@@ -8,7 +8,7 @@ use trandb_engine::ShardId;
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, key, large_text, value, within},
+    cluster::{Cluster, SHARD, after, key, large_text, value, within},
     databases::put_key,
 };
 
@@ -158,6 +158,61 @@ async fn returning_node_keeps_the_keys_of_an_undone_split() {
         is_copied
     })
     .await;
+}
+
+/// The new resharding has other patterns than the undone one.
+#[tokio::test(start_paused = true)]
+async fn new_resharding_replaces_no_child_that_a_recovery_needs() {
+    at_each_moment(async |time| {
+        let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;
+        let (count, patterns) = (2.try_into().expect("not 0"), "t/*/".parse().expect("legal"));
+        assert_eq!(
+            cluster.node(2).reshard(count, patterns, after(5)).await,
+            Ok(())
+        );
+        sleep(Duration::from_secs(5)).await;
+        cluster.join(1).await;
+        sleep(time).await;
+        let is_copied = has_copy(&cluster, 1);
+        cluster.crash(&[2]);
+        assert_recovers(&cluster, 1, &[0, 2]).await;
+        is_copied
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_resharding_waits_until_the_dead_nodes_are_back_or_removed() {
+    for are_removed in [false, true] {
+        let mut cluster = filled(Cluster::new(3).on_disks(Fsync::Always)).await;
+        assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+        within(10, "the child is founded", || {
+            cluster.node(2).replica(ShardId(1), |_, _| ()).is_some()
+        })
+        .await;
+        cluster.crash(&[0, 1]);
+        cluster.recover(2, &[0, 1]).await.expect("recovered");
+        cluster.crash(&[2]);
+        cluster.join(2).await;
+        within(30, "the status names the cause", || {
+            let mut problems = cluster.status(2).problems.into_iter();
+            problems.any(|it| it.kind.to_string().ends_with("shard 0 has no second copy"))
+        })
+        .await;
+        assert!(cluster.is_ready(2));
+        if are_removed {
+            cluster.remove(2, 0).await;
+            within(20, "the node has departed", || {
+                cluster.status(2).departing.is_empty()
+            })
+            .await;
+            cluster.remove(2, 1).await;
+        } else {
+            cluster.start(1);
+        }
+        cluster.await_shards(&[2], 2).await;
+        assert_has_keys(&cluster, 2).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

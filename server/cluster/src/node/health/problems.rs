@@ -94,7 +94,7 @@ impl ProblemKind {
                 "Start the missing nodes. If they are gone for good: `trandb cluster recover --help`. A new shard \
                  has no keys yet, so --allow-empty loses nothing there."
             }
-            Self::ReshardingStalled(SplitObstacle::LacksVoters(_)) => {
+            Self::ReshardingStalled(SplitObstacle::LacksVoters(_) | SplitObstacle::SoleCopy(_)) => {
                 "Start the missing nodes, or remove them."
             }
             Self::ReshardingStalled(SplitObstacle::Reader(_)) => {
@@ -166,6 +166,7 @@ impl fmt::Display for ProblemKind {
                     SplitObstacle::LacksVoters(shard) => {
                         write!(f, "the new shard {shard} lacks replicas")
                     }
+                    SplitObstacle::SoleCopy(shard) => write!(f, "shard {shard} has no second copy"),
                     SplitObstacle::Reader(reader) => write!(
                         f,
                         "the snapshot or backup {} is older than the last split",

@@ -138,8 +138,10 @@ impl StatusReporter {
         let own = self.local_health.report(&self.groups);
         let mut reports = peers.reports.values().chain([&own]);
         // A recovery may have undone the split of a child that this node still has a slot for.
-        let is_placed = |shard| self.groups.map(|map| map.placement(shard).is_some());
-        let mut children = children.iter().filter(|it| it.shard.is_some_and(is_placed));
+        let is_founded = |shard| self.groups.map(|map| map.is_founded(shard));
+        let mut children = children
+            .iter()
+            .filter(|it| it.shard.is_some_and(is_founded));
         let has_children = self.has_been_ready.load(Ordering::Relaxed)
             || children.all(|child| child.ready)
             || reports.any(|report| {

@@ -46,7 +46,7 @@ fn has_left_all_shards<'a>(
     let current = reports.filter(|report| report.map_revision >= map.revision());
     let groups: Vec<_> = current.flat_map(|report| &report.leads).collect();
     let is_led = |shard| groups.iter().any(|group| group.shard == shard);
-    map.placed_shards().all(is_led) && !groups.iter().any(|group| group.contains(node))
+    map.founded_shards().all(is_led) && !groups.iter().any(|group| group.contains(node))
 }
 
 #[cfg(test)]

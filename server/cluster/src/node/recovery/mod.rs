@@ -62,7 +62,8 @@
 //! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none.
-//! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory.
+//! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory. No child
+//!   is founded until then, since it would replace the replicas of a lost child.
 //!
 //! Tests: `quorum_loss`; `nodes/lost_splits.rs` of `cluster-tests`; `integration-tests/simulation/tests`;
 //! `integration-tests/tests/cluster` with processes.
@@ -84,7 +85,7 @@ pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use manual::recover;
 pub(super) use quarantine::Quarantine;
-pub(super) use spares::may_delete_spare;
+pub(super) use spares::{find_sole_copy, may_delete_spare};
 pub(super) use summaries::{
     has_removed_voter, is_led_elsewhere, leaders_log_ends, replica_summaries,
 };

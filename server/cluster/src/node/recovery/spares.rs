@@ -22,9 +22,17 @@ pub(in crate::node) async fn may_delete_spare(
     health: &LocalHealth,
     shards: impl IntoIterator<Item = ShardId>,
 ) -> bool {
-    if groups.is_disowned() {
-        return false;
-    }
+    !groups.is_disowned()
+        && (!health.incoming.declined().is_empty()
+            || find_sole_copy(groups, peers, shards).await.is_none())
+}
+
+/// Returns one of `shards` that should have a second copy, and has none at the nodes that answer.
+pub(in crate::node) async fn find_sole_copy(
+    groups: &Groups,
+    peers: &Peers,
+    shards: impl IntoIterator<Item = ShardId>,
+) -> Option<ShardId> {
     let summaries = collect_summaries(groups, peers).await;
     let is_copied = |shard| {
         let Some(placement) = groups.map(|map| map.placement(shard).cloned()) else {
@@ -42,9 +50,9 @@ pub(in crate::node) async fn may_delete_spare(
                 .filter(|it| replicas.contains_key(it))
                 .count()
         } else {
-            groups.map(|map| map.replicas().get().into())
+            groups.map(|map| map.members().len().min(map.replicas().get().into()))
         };
         copies.count() >= awaited.min(COPIES_MIN)
     };
-    !health.incoming.declined().is_empty() || shards.into_iter().all(is_copied)
+    shards.into_iter().find(|shard| !is_copied(*shard))
 }

@@ -50,7 +50,9 @@ impl CatchUp {
             let mut all = check_slot(GroupId::MEMBERS, &self.groups.members_group, &targets).await;
             for (shard, slot) in self.groups.shards() {
                 // An outdated replica without a successor never catches up.
-                let is_spare = slot.current_replica().is_none() && !self.groups.should_hold(shard);
+                let gets_replica =
+                    self.groups.should_hold(shard) && self.groups.map(|map| map.is_founded(shard));
+                let is_spare = slot.current_replica().is_none() && !gets_replica;
                 all &= is_spare || check_slot(GroupId::of_shard(shard), slot, &targets).await;
             }
             if all

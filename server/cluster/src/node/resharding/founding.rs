@@ -5,6 +5,7 @@
 //!
 //! After a recovery of the members group the child begins in a later epoch, and replaces the outdated replicas of an
 //! earlier child. The map gives it that epoch once the parent confirms that it has not given its keys to the earlier child.
+//! Every shard must also have a second copy by then, so that no further recovery needs the earlier child.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand},
     group::{Group as _, ReplicaId},
     ids::{Epoch, NodeId},
-    node::replicas::replica::delete_replica,
+    node::{recovery::find_sole_copy, replicas::replica::delete_replica},
 };
 
 impl Resharder {
@@ -65,12 +66,20 @@ impl Resharder {
         if let Some(child) = self.groups.map(ClusterMap::unsettled_child)
             && self.groups.members_group().is_leader()
             && is_undecided(&self.groups, &self.router, child).await
+            && self.sole_copy().await.is_none()
         {
             let absent = self.admin.absent_members().await.unwrap_or_default();
             let found = MapCommand::FoundChild(epoch, child, absent);
             // After an error the next round tries again.
             let _ = self.groups.propose_map_change(found).await;
         }
+    }
+
+    /// A shard for whose second copy an unsettled child waits.
+    pub(super) async fn sole_copy(&self) -> Option<ShardId> {
+        self.groups.map(ClusterMap::unsettled_child)?;
+        let shards = self.groups.layout.get().shards();
+        find_sole_copy(&self.groups, &self.admin.peers, shards).await
     }
 
     async fn found(&self, child: ShardId, epoch: Epoch, founders: BTreeMap<NodeId, String>) {

@@ -1,6 +1,6 @@
 //! Deletes the replicas of *lost children*: shards whose splits a recovery has undone.
 //!
-//! The map lacks such a shard, so its replica is [outdated](crate::cluster_map::ClusterMap::shard_epoch), and no leader
+//! Such a shard has no group, so its replica is [outdated](crate::cluster_map::ClusterMap::shard_epoch), and no leader
 //! will ever retire it. The replica is kept while the cluster may still need it: the recovery may have lost only the
 //! map's record of the split, and not the parent's decision. A further recovery may also fall back to a parent that has
 //! split.
@@ -25,9 +25,9 @@ impl Resharder {
     pub(super) async fn delete_lost_children(&self) {
         let groups = &self.groups;
         let (peers, health) = (&self.admin.peers, &self.admin.local_shards.health);
-        let placed = groups.map(|map| map.placed_shards().len());
-        let unplaced = groups.shards().skip(placed);
-        let outdated: Vec<_> = unplaced.filter(|(_, it)| it.has_outdated_state()).collect();
+        let founded = groups.map(|map| map.founded_shards().count());
+        let others = groups.shards().skip(founded);
+        let outdated: Vec<_> = others.filter(|(_, it)| it.has_outdated_state()).collect();
         // An evicted node gets no further replicas, so its map has all shards that it may hold.
         if outdated.is_empty()
             || !(groups.is_evicted() || has_current_map(groups, peers).await)
@@ -53,10 +53,10 @@ impl Resharder {
     }
 
     /// Deletes all traces of the child, so that a later split can found it again. Returns `false` if the map has
-    /// placed the child meanwhile.
+    /// founded the child meanwhile.
     async fn reset_slot(&self, child: ShardId, slot: &ReplicaSlot<Replica>) -> bool {
         let fence = slot.fence().await;
-        if self.groups.map(|map| map.placement(child).is_some()) {
+        if self.groups.map(|map| map.is_founded(child)) {
             return false;
         }
         let replica = slot.replica();
