@@ -4,6 +4,7 @@
 
 mod key;
 mod sections;
+mod verifiers;
 
 use std::ops::RangeInclusive;
 
