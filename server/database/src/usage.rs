@@ -25,7 +25,7 @@ pub struct Usage {
     pub unfinished: u64,
     /// Whether more requests wait for their turn than a short burst would explain.
     pub has_backlog: bool,
-    /// Whether the node has served requests of these tokens while it was slowing them.
+    /// Whether the node has served requests of these tokens while it was slowing them. Only release 11a1cf2f reads it.
     pub is_slowed: bool,
 }
 

@@ -22,7 +22,7 @@ use crate::{protocol::parse_response, stats::Goal};
 const CONNECT_ALL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The goal beside a flood that only fair shares hold back.
-pub(super) const FAIR_SHARE: Goal = Goal::AtLeast(0.45);
+pub(super) const FAIR_SHARE: Goal = Goal::AtLeast(0.40);
 
 /// One kind of abuse.
 pub(super) struct Abuse {

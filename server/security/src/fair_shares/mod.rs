@@ -2,7 +2,7 @@
 //!
 //! Without this the server is fair to connections, so a token with many connections starves the others. Each name of a
 //! token has a [`Share`], which counts its work and delays its requests. Ten times a second the [`Balancer`] decides from
-//! the counts which shares are slowed, and to which pace. A server with a single name has no shares.
+//! the counts on one limit for all shares. A server with a single name has no shares.
 //!
 //! In a cluster, tokens compete for the same leaders through different nodes. So the nodes exchange their counts, and
 //! each node decides from the totals.

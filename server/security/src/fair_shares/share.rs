@@ -27,6 +27,9 @@ const DELAY_MAX: Duration = Duration::from_secs(30);
 /// The shortest delay that is worth a timer.
 const DELAY_MIN: Duration = Duration::from_millis(2);
 
+/// The time for which a share saves the pace that it does not use. It can then catch up after a wait at the server.
+const CREDIT_MAX: Duration = Duration::from_millis(100);
+
 /// The shortest delay that counts as a backlog.
 const BACKLOG_MIN: Duration = Duration::from_millis(50);
 
@@ -168,9 +171,18 @@ impl Share {
         self.delayed_requests.load(Relaxed)
     }
 
-    /// Whether a request may have to wait for its turn.
+    /// Whether a request would now have to wait for its turn.
     #[inline]
-    pub fn is_slowed(&self) -> bool {
+    pub fn has_queue(&self) -> bool {
+        self.is_slowed() && {
+            let schedule = self.schedule();
+            schedule.delay_of(schedule.back).is_some()
+        }
+    }
+
+    /// Whether the share has a pace.
+    #[inline]
+    pub(super) fn is_slowed(&self) -> bool {
         self.is_slowed.load(Relaxed)
     }
 
@@ -275,7 +287,8 @@ impl Share {
         let progress = schedule
             .speed()
             .map_or(f64::INFINITY, |pace| pace * seconds);
-        schedule.front = schedule.back.min(schedule.front + progress);
+        let credit = schedule.pace.unwrap_or(0.0) * CREDIT_MAX.as_secs_f64();
+        schedule.front = (schedule.back + credit).min(schedule.front + progress);
         if schedule.front >= schedule.back {
             schedule.timely_pace = 0.0;
         }
@@ -310,12 +323,12 @@ mod tests {
         let turn = |bytes| share.take_turn(Some(bytes));
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [0, 0]);
         share.set_pace(EIGHT_A_SECOND);
-        assert!(!share.take_usage(SECOND).has_backlog);
+        assert!(!share.take_usage(SECOND).has_backlog && !share.has_queue());
         assert!(!share.take_usage(SECOND).is_slowed, "it has served nothing");
         assert_eq!(waits([0, 8192, 0].map(turn)).await, [0, 125, 375]);
         share.charge(1, 8192);
         let usage = share.take_usage(SECOND);
-        assert!(usage.has_backlog && usage.is_slowed);
+        assert!(usage.has_backlog && usage.is_slowed && share.has_queue());
         assert_eq!(waits([1 << 30, 0].map(turn)).await, [375, 3_375]);
         assert_eq!(share.delayed_requests(), 4);
     }
@@ -333,10 +346,10 @@ mod tests {
                 (0..ahead_mib).for_each(|_| drop(share.take_turn(Some(1 << 20))));
                 let millis = waits([share.take_turn(last)]).await[0];
                 assert_eq!((millis + 500) / 1_000, seconds, "{ahead_mib} MiB");
-                // An empty queue returns to its pace.
+                // An empty queue returns to its pace, and saves a little of it.
                 tokio::time::sleep(DELAY_MAX).await;
                 share.charge(0, 1 << 20);
-                assert_eq!(waits([share.take_read_turn()]).await, [1_000]);
+                assert_eq!(waits([share.take_read_turn()]).await, [900]);
             }
         }
     }

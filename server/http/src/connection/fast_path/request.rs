@@ -303,7 +303,7 @@ impl SimpleRequest<'_> {
         connection: ConnectionHeaders<'_>,
         output: &mut Vec<u8>,
     ) -> Option<Handled> {
-        if !S::Shards::HAS_TRY_OPS || share.is_slowed() {
+        if !S::Shards::HAS_TRY_OPS || share.has_queue() {
             let pending = self.begin(app, key)?;
             return Some(Handled::Pending(pending.in_share(share, self.body_bytes())));
         }

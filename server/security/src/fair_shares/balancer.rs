@@ -1,0 +1,217 @@
+//! Sets one limit for the rates of all shares. It has no clock and does no I/O.
+//!
+//! 1. The server is *contended* if an active share has less than nine tenths of the highest rate, while the CPU is
+//!    saturated or that share keeps waiting behind large requests.
+//! 2. Contention begins a *round*, which ends after 30 s, or after 2 s without contention.
+//! 3. A round first measures the *capacity*: the total rate without a limit.
+//! 4. Its limit then falls by a fifth in each contended interval, and otherwise lies a fifth above the highest rate.
+//! 5. The limit never falls below a max-min share of nine tenths of the capacity, where each share is taken to want
+//!    four times its rate, or any amount if it always waits.
+//!
+//! The last step bounds the cost of a share that has little to do, and of a saturation that no delay removes.
+//!
+//! In a cluster, rates and the limit are totals of all nodes. Each node computes them from the same reports, and applies
+//! its [part](Balancer::paces).
+
+use std::ops::Range;
+
+use trandb_database::usage::{CpuLoad, Usage};
+
+/// The weight of the latest interval in a smoothed value.
+const SMOOTHING: f64 = 0.25;
+
+/// The part that counts as nearly all: of the highest rate, of the capacity, or of the time.
+const NEARLY_ALL: f64 = 0.9;
+
+/// The distance between the limit and the highest rate.
+const STEP: f64 = 0.2;
+
+/// The multiple of its rate for which a share gets room. A starved share grows into it, and then gets more.
+const ROOM_TO_GROW: f64 = 4.0;
+
+/// The amount of unfinished work that holds up other requests.
+const BLOCKING_BYTES: u64 = 1 << 20;
+
+/// The intervals of a round.
+const ROUND_INTERVALS: u32 = 300;
+
+/// The intervals of a round that measure the capacity. Earlier ones may have the burst with which a flood begins.
+const MEASURED: Range<u32> = 3..13;
+
+/// The intervals for which a request or a contention is remembered.
+const MEMORY_INTERVALS: u32 = 20;
+
+/// The use of a share in one interval, at all nodes together.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct TotalUsage {
+    sum: Usage,
+    /// The part of the rate that other nodes have served, and the number of those nodes.
+    peer_rate: f64,
+    peers: f64,
+}
+
+impl TotalUsage {
+    pub(super) fn new(own: Usage, of_peers: impl IntoIterator<Item = Usage>) -> Self {
+        let mut total = Self {
+            sum: own,
+            ..Self::default()
+        };
+        for usage in of_peers {
+            total.sum.rate += usage.rate;
+            total.sum.unfinished += usage.unfinished;
+            total.sum.has_backlog |= usage.has_backlog;
+            total.peer_rate += usage.rate;
+            total.peers += 1.0;
+        }
+        total
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Account {
+    latest: TotalUsage,
+    /// Work per second at all nodes, and at the other nodes. Both are smoothed.
+    rate: f64,
+    peer_rate: f64,
+    /// The part of the time in which the share has unfinished requests, smoothed.
+    waiting: f64,
+    /// The intervals for which it still counts as active, and as a sender of large requests.
+    active_for: u32,
+    blocks_for: u32,
+}
+
+impl Account {
+    fn record(&mut self, usage: TotalUsage) {
+        let waits = usage.sum.unfinished > 0;
+        self.latest = usage;
+        self.rate += SMOOTHING * (usage.sum.rate - self.rate);
+        self.peer_rate += SMOOTHING * (usage.peer_rate - self.peer_rate);
+        self.waiting += SMOOTHING * (f64::from(waits) - self.waiting);
+        remember(&mut self.active_for, usage.sum.rate > 0.0 || waits);
+        remember(&mut self.blocks_for, usage.sum.unfinished >= BLOCKING_BYTES);
+    }
+
+    /// This node gets an equal part of the limit, or more if the other nodes leave more. A share far below the limit
+    /// needs no pace, and saves its cost.
+    fn pace(&self, limit: f64) -> Option<f64> {
+        let is_near = ROOM_TO_GROW * self.rate > limit || self.latest.sum.has_backlog;
+        is_near.then(|| (limit / (self.latest.peers + 1.0)).max(limit - self.peer_rate))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Round {
+    /// The intervals since its beginning.
+    age: u32,
+    /// The intervals for which it goes on without further contention.
+    contended_for: u32,
+    /// The total rate without a limit.
+    capacity: f64,
+    limit: Option<f64>,
+}
+
+/// The state between two decisions.
+#[derive(Debug)]
+pub(super) struct Balancer {
+    accounts: Vec<Account>,
+    round: Option<Round>,
+}
+
+impl Balancer {
+    pub(super) fn new(shares: usize) -> Self {
+        Self {
+            accounts: vec![Account::default(); shares],
+            round: None,
+        }
+    }
+
+    /// Whether no share has been used for a while.
+    pub(super) fn is_idle(&self) -> bool {
+        self.active().next().is_none()
+    }
+
+    /// This node's pace for each share that the limit may delay.
+    pub(super) fn paces(&self) -> impl Iterator<Item = Option<f64>> {
+        let limit = self.round.as_ref().and_then(|round| round.limit);
+        self.accounts
+            .iter()
+            .map(move |account| account.pace(limit?))
+    }
+
+    /// Takes the usage of each share in the last interval, and the load of the busiest node.
+    pub(super) fn decide(&mut self, usages: impl Iterator<Item = TotalUsage>, load: CpuLoad) {
+        for (account, usage) in self.accounts.iter_mut().zip(usages) {
+            account.record(usage);
+        }
+        let round = self.round.take();
+        let Some(busiest) = self
+            .active()
+            .max_by(|one, other| one.rate.total_cmp(&other.rate))
+        else {
+            return;
+        };
+        let blocks = load != CpuLoad::Idle && busiest.blocks_for > 0;
+        // The limit itself shortens the waits, so less waiting continues a round than begins one.
+        let waiting_min = if round.is_some() {
+            1.0 - NEARLY_ALL
+        } else {
+            NEARLY_ALL
+        };
+        let is_contended = self.active().any(|account| {
+            let is_held_up = load == CpuLoad::Saturated || blocks && account.waiting > waiting_min;
+            is_held_up && account.rate < NEARLY_ALL * busiest.rate
+        });
+        let mut round = round.unwrap_or_default();
+        remember(&mut round.contended_for, is_contended);
+        if MEASURED.contains(&round.age) {
+            let total: f64 = self.active().map(|it| it.latest.sum.rate).sum();
+            round.capacity += total / f64::from(MEASURED.end - MEASURED.start);
+        } else if round.age >= MEASURED.end {
+            let limit = if is_contended {
+                (1.0 - STEP) * round.limit.unwrap_or(f64::INFINITY).min(busiest.rate)
+            } else {
+                (1.0 + STEP) * busiest.rate
+            };
+            round.limit = Some(limit.max(self.floor(round.capacity)));
+        }
+        round.age += 1;
+        self.round = (round.age < ROUND_INTERVALS && round.contended_for > 0).then_some(round);
+    }
+
+    /// The lowest limit. The rate of a share that always waits does not show what it wants.
+    fn floor(&self, capacity: f64) -> f64 {
+        let demands = self.active().map(|account| {
+            if account.waiting > NEARLY_ALL {
+                f64::INFINITY
+            } else {
+                ROOM_TO_GROW * account.rate
+            }
+        });
+        max_min_level(NEARLY_ALL * capacity, demands.collect())
+    }
+
+    fn active(&self) -> impl Iterator<Item = &Account> {
+        self.accounts
+            .iter()
+            .filter(|account| account.active_for > 0)
+    }
+}
+
+/// Counts down the intervals for which an event is remembered.
+fn remember(intervals: &mut u32, has_happened: bool) {
+    *intervals = if has_happened {
+        MEMORY_INTERVALS
+    } else {
+        intervals.saturating_sub(1)
+    };
+}
+
+/// The most that one of `demands` gets if they share `capacity` max-min fairly. The highest demand gets all that is left.
+#[expect(clippy::cast_precision_loss, reason = "there are few shares")]
+pub(super) fn max_min_level(mut capacity: f64, mut demands: Vec<f64>) -> f64 {
+    demands.sort_by(f64::total_cmp);
+    for (demand, sharers) in demands.iter().zip((2..=demands.len()).rev()) {
+        capacity -= demand.min(capacity / sharers as f64);
+    }
+    capacity
+}

@@ -1,0 +1,156 @@
+//! The promises of fair shares, on random loads of two to five tokens on one to three nodes.
+
+use fastrand::Rng;
+
+use super::{
+    super::balancer::max_min_level,
+    simulation::{Bottleneck, Load, UPLOAD, simulate},
+};
+
+fn for_each_seed(check: impl Fn(&mut Rng) -> Result<(), String>) {
+    let seeds = std::env::var("TRANDB_SEEDS").map_or(12, |count| count.parse().unwrap());
+    let failures: Vec<_> = (0..seeds)
+        .filter_map(|seed| {
+            Some(format!(
+                "seed {seed}: {}",
+                check(&mut Rng::with_seed(seed)).err()?
+            ))
+        })
+        .collect();
+    assert!(
+        failures.is_empty(),
+        "{} failures:\n{}",
+        failures.len(),
+        failures.join("\n")
+    );
+}
+
+/// Draws the connections of a token, to some of the first `nodes`.
+fn draw_load(rng: &mut Rng, nodes: usize, millis: u64, demand: f64) -> Load {
+    let count = match millis {
+        UPLOAD => 2 << rng.u32(0..4),
+        _ if demand < 0.1 => 1 << rng.u32(0..3),
+        _ => 1 << rng.u32(0..9),
+    };
+    let (first, used) = (rng.usize(..nodes), rng.usize(1..=nodes));
+    let mut connections = [0; 3];
+    (0..count).for_each(|_| connections[(first + rng.usize(..used)) % nodes] += 1);
+    Load {
+        connections,
+        millis,
+        demand,
+    }
+}
+
+/// Each token must get at least this `part` of its max-min share.
+fn check_shares(
+    bottleneck: Bottleneck,
+    phases: &[Vec<Load>],
+    part: impl Fn(&Load) -> f64,
+) -> Result<(), String> {
+    for (phase, (loads, got)) in phases.iter().zip(simulate(bottleneck, phases)).enumerate() {
+        let level = max_min_level(1.0, loads.iter().map(|it| it.demand).collect());
+        if loads
+            .iter()
+            .zip(&got)
+            .any(|(load, got)| *got < part(load) * load.demand.min(level))
+        {
+            return Err(format!(
+                "{bottleneck:?}, phase {phase}: {got:.3?} for {loads:.3?}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn max_min_level_divides_what_the_small_demands_leave() {
+    for (demands, level) in [
+        (vec![9.0, 2.0, 20.0], 5.0),
+        (vec![1.0, 2.0], 11.0),
+        (vec![7.0; 4], 3.0),
+    ] {
+        assert!((max_min_level(12.0, demands) - level).abs() < 1e-9);
+    }
+}
+
+#[test]
+fn every_token_gets_half_of_its_max_min_share() {
+    for_each_seed(|rng| {
+        let (nodes, tokens) = (rng.usize(1..=3), rng.usize(2..=5));
+        let mut draw = |_| {
+            let (millis, some) = (rng.u64(1..=2), 0.02 + rng.f64() / 2.0);
+            let demand = rng.choice([0.005, some, f64::INFINITY]).unwrap();
+            draw_load(rng, nodes, millis, demand)
+        };
+        let phases = [(); 3].map(|()| (0..tokens).map(&mut draw).collect());
+        check_shares(Bottleneck::Cpu, &phases, |_| 0.5)
+    });
+}
+
+#[test]
+fn writer_and_uploads_get_half_of_their_shares_of_a_disk() {
+    for_each_seed(|rng| {
+        let nodes = rng.usize(1..=3);
+        let phases = [(); 2].map(|()| {
+            let mut writer = draw_load(rng, nodes, 1, 0.0);
+            writer.demand = rng.choice([0.05, 0.3, f64::INFINITY]).unwrap();
+            vec![draw_load(rng, nodes, UPLOAD, f64::INFINITY), writer]
+        });
+        check_shares(Bottleneck::Disk, &phases, |_| 0.5)
+    });
+}
+
+#[test]
+fn token_that_wants_little_costs_the_others_at_most_a_fifth() {
+    for_each_seed(|rng| {
+        let kinds = [
+            (Bottleneck::Cpu, 1),
+            (Bottleneck::SharedCpu, 1),
+            (Bottleneck::Cpu, UPLOAD),
+            (Bottleneck::Disk, UPLOAD),
+        ];
+        let (bottleneck, millis) = rng.choice(kinds).unwrap();
+        let (nodes, busy) = (rng.usize(1..=3), rng.usize(1..=4));
+        let phases = [(); 2].map(|()| {
+            let little = 0.001 + rng.f64() * 0.019;
+            let mut loads = vec![draw_load(rng, nodes, 1, little)];
+            loads.extend((0..busy).map(|_| draw_load(rng, nodes, millis, f64::INFINITY)));
+            loads
+        });
+        for (loads, got) in phases.iter().zip(simulate(bottleneck, &phases)) {
+            if got[1..].iter().sum::<f64>() < 0.8 {
+                return Err(format!("{bottleneck:?}: {got:.3?} for {loads:.3?}"));
+            }
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn victim_of_a_flood_keeps_two_fifths() {
+    for_each_seed(|rng| {
+        let kinds = [
+            (Bottleneck::Cpu, 1, 256),
+            (Bottleneck::SharedCpu, 1, 256),
+            (Bottleneck::Disk, UPLOAD, 32),
+        ];
+        let (bottleneck, millis, connections) = rng.choice(kinds).unwrap();
+        let mut victim = draw_load(rng, 3, 1, 0.0);
+        victim.demand = f64::INFINITY;
+        let flood = Load {
+            connections: [0, connections, 0],
+            millis,
+            demand: f64::INFINITY,
+        };
+        let before = draw_load(rng, 3, 1, 0.005);
+        let phases = [vec![victim.clone(), before], vec![victim, flood]];
+        check_shares(bottleneck, &phases, |load| {
+            if load.connections[1] == connections {
+                0.5
+            } else {
+                0.8
+            }
+        })
+    });
+}
