@@ -319,6 +319,49 @@ fn freeze_waits_for_prepared_writes() {
     assert_shows(&pair, &whole);
 }
 
+/// The parent has missed its split, and is told of it while a transaction is prepared.
+#[test]
+fn recovered_parent_keeps_only_its_own_keys_whenever_a_transaction_ends() {
+    let (attempt, expires, now) = (AttemptId(1), FREEZE_END, NOW);
+    let part = Arc::new(TransactionOps {
+        writes: vec![put(&key_of(0), "stays"), put(&key_of(1), "moves")],
+        ..TransactionOps::default()
+    });
+    let prepare = Prepare {
+        transaction: TransactionId(1),
+        attempt,
+        home: ShardId(9),
+        expires,
+        now,
+        part,
+    };
+    for finalized_at in 1..=3 {
+        let mut commands = vec![
+            Command::Prepare(Box::new(prepare.clone())),
+            Command::Split(Box::new(SplitCommand::Confirm(
+                layouts()[0].next_split().parent,
+            ))),
+            Command::Split(Box::new(SplitCommand::Sweep { now })),
+        ];
+        let decision = Decision::Commit;
+        commands.insert(
+            finalized_at,
+            Command::Finalize(Finalize {
+                attempt,
+                decision,
+                expires,
+                now,
+            }),
+        );
+        let mut parent = Shard::new(1);
+        for command in &commands {
+            let _ = parent.apply(command);
+        }
+        let listed = parent.list(&ListQuery::new("", 10)).into_iter();
+        assert_eq!(listed.map(|it| it.key).collect::<Vec<_>>(), [key_of(0)]);
+    }
+}
+
 #[test]
 fn frozen_key_is_listed_with_a_time_to_live_beyond_its_deadline() {
     let (mut pair, shortest) = (Pair::new(), Ttl::try_from(1).ok());

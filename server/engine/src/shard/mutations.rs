@@ -156,6 +156,11 @@ impl Shard {
     /// [results](Self::results), which their locks preserve. Times to live count from the steady time `now`.
     pub(super) fn apply_writes(&mut self, writes: &[Mutation], first: Version, now: LogTime) {
         for (counter, write) in (first.counter..).zip(writes) {
+            // A shard that is recovered from before its split may have prepared writes for keys that it then gives up.
+            if self.has_moved(write.key()) {
+                self.members.remove(counter);
+                continue;
+            }
             match self.evaluate(write, counter, now) {
                 Ok(Some(entry)) => {
                     self.set(write.key(), &entry.value, entry.counter, entry.deadline);
