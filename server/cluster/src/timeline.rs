@@ -79,8 +79,10 @@ pub(crate) struct Timelines {
     ended: Vec<TimelinePoint>,
     /// Whether the present timeline is [settling](crate::cluster_map::ClusterMap::is_settling).
     pub(crate) is_settling: bool,
-    /// The last settlement at each number of shards.
-    pub(crate) settled: BTreeMap<u16, Settlement>,
+    /// The settlements that a further one has followed. They hold for ever, so the last at each number of shards is enough.
+    final_settlements: BTreeMap<u16, Settlement>,
+    /// The last settlement and its number of shards. Only this one can be taken back.
+    pub(crate) last_settlement: Option<(u16, Settlement)>,
 }
 
 /// The epochs in which all shards have told their splits. The further splits of earlier replicas are undone.
@@ -117,6 +119,22 @@ impl Timelines {
         if self.ended.len() > ENDED_TIMELINES_MAX {
             self.ended.remove(0);
         }
+    }
+
+    /// Adds a settlement at `count` shards. The previous one becomes final.
+    pub(crate) fn settle(&mut self, count: u16, settlement: Settlement) {
+        let previous = self.last_settlement.replace((count, settlement));
+        self.final_settlements.extend(previous);
+    }
+
+    /// The settlements at fewer than `count` shards.
+    pub(crate) fn settlements_below(&self, count: u16) -> impl Iterator<Item = &Settlement> {
+        let last = self
+            .last_settlement
+            .iter()
+            .filter(move |(at, _)| *at < count);
+        let earlier = self.final_settlements.range(..count).map(|(_, it)| it);
+        earlier.chain(last.map(|(_, it)| it))
     }
 
     /// The history up to this `epoch` of the cluster.

@@ -77,7 +77,8 @@ impl ClusterMap {
     /// Whether the map was recovered, and some shard has yet to tell its splits.
     ///
     /// Shards split in a fixed order, so one shard can prove a split that another one has lost. That other shard then
-    /// gives up half of its keys. So no recovered shard takes a write until the map has settled.
+    /// gives up half of its keys. So no recovered shard serves a client, or deletes those keys, until the map has
+    /// settled.
     pub fn is_settling(&self) -> bool {
         self.timelines.is_settling
     }
@@ -93,7 +94,7 @@ impl ClusterMap {
                 members_epoch: self.members_group.epoch,
                 shard_epochs: told.map(|it| it.epoch).collect(),
             };
-            self.timelines.settled.insert(shards.get(), settlement);
+            self.timelines.settle(shards.get(), settlement);
             self.version += 1;
         }
         MapReply::Ack
@@ -101,8 +102,8 @@ impl ClusterMap {
 
     /// Whether a recovery has undone a split of a replica of `shard` in `epoch`, which proves `proven_count` shards.
     pub(crate) fn has_undone(&self, shard: ShardId, epoch: Epoch, proven_count: u16) -> bool {
-        let mut without_the_split = self.timelines.settled.range(..proven_count);
-        without_the_split.any(|(_, it)| it.follows(shard, epoch))
+        let mut without_the_split = self.timelines.settlements_below(proven_count);
+        without_the_split.any(|it| it.follows(shard, epoch))
     }
 
     /// Whether nothing builds on the last settlement: no child that was founded since, and none of these `replicas`.
@@ -110,8 +111,7 @@ impl ClusterMap {
         &self,
         mut replicas: impl Iterator<Item = (ShardId, Epoch)>,
     ) -> bool {
-        let count = self.shard_count().get();
-        let Some(last) = self.timelines.settled.get(&count) else {
+        let Some((count, ref last)) = self.timelines.last_settlement else {
             return false;
         };
         self.founded_shards().all(|shard| shard.0 < count)
@@ -125,7 +125,12 @@ impl ClusterMap {
     /// Takes the last settlement back.
     pub(crate) fn unsettle(&mut self) -> MapReply {
         let count = self.shard_count().get();
-        if self.timelines.settled.remove(&count).is_some() {
+        if self
+            .timelines
+            .last_settlement
+            .take_if(|(at, _)| *at == count)
+            .is_some()
+        {
             self.timelines.is_settling = true;
             self.version += 1;
         }
@@ -135,9 +140,9 @@ impl ClusterMap {
     /// The earliest epoch of the replicas from which `shard` may be recovered. If the map has settled without the shard,
     /// the replicas from before that belong to a lost child with the same id.
     pub fn shard_origin(&self, shard: ShardId) -> Epoch {
-        let settled = self.timelines.settled.range(..=shard.0).next_back();
-        let earliest = settled.map_or(Epoch::FIRST, |(_, it)| Epoch::founding_in(it.members_epoch));
-        self.shard_epoch(shard).origin().max(earliest)
+        let without_it = self.timelines.settlements_below(shard.0 + 1);
+        let earliest = without_it.map(|it| Epoch::founding_in(it.members_epoch));
+        earliest.fold(self.shard_epoch(shard).origin(), Epoch::max)
     }
 
     /// The earliest epoch in which a replica of `shard` belongs to this cluster. If the map lacks the shard, that

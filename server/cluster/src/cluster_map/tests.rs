@@ -451,3 +451,28 @@ fn map_of_version_6_keeps_its_encoding_after_a_removal() {
     let _ = map.apply(&MapCommand::Remove { node: NodeId(2) });
     assert_eq!(crate::codec::decode(&map.encode()), Some(map));
 }
+
+proptest! {
+    /// The first recovery undoes a split. Each further one recovers some of the shards.
+    #[test]
+    fn split_stays_undone_while_any_replica_from_after_its_recovery_is_left(
+        further in prop::collection::vec(any::<[bool; 2]>(), 0..4),
+        left in any::<prop::sample::Index>(),
+    ) {
+        let (mut map, survivor, mut replicas) = (initial_map(), NodeId(1), Vec::new());
+        for are_recovered in [[true; 2]].into_iter().chain(further) {
+            map.begin_epoch(map.members_placement().epoch.next(), survivor);
+            for shard in (0..2).map(ShardId).filter(|it| are_recovered[usize::from(it.0)]) {
+                let epoch = map.shard_epoch(shard).next();
+                prop_assert_eq!(map.recover(shard, epoch, survivor), MapReply::Recovered);
+                replicas.push((shard, epoch));
+            }
+            prop_assert_eq!(map.settle(map.cluster_epoch(), map.shard_count()), MapReply::Ack);
+        }
+        while map.may_unsettle([*left.get(&replicas)].into_iter()) {
+            let _ = map.unsettle();
+        }
+        prop_assert!(map.has_undone(ShardId(0), Epoch::FIRST, 4));
+        prop_assert!(map.shard_origin(ShardId(2)) > Epoch::FIRST);
+    }
+}

@@ -131,7 +131,14 @@ async fn handle_peer_request(
         PeerRequest::ReplicaSummariesWithCopies => {
             let summaries = replica_summaries(groups).into_iter();
             let rows: Vec<_> = summaries
-                .map(|it| (it.is_partial(), it.proven_count, it))
+                .map(|it| {
+                    (
+                        it.is_partial(),
+                        it.proven_count,
+                        it.confirmed_patterns.clone(),
+                        it,
+                    )
+                })
                 .collect();
             encode(&rows)
         }

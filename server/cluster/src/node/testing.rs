@@ -53,6 +53,13 @@ impl Node {
         groups.members_group().tamper(change);
     }
 
+    /// Makes this a node whose replica of `shard` has never split, and that has heard of no split.
+    pub fn forget_proof(&self, shard: ShardId) {
+        let layout = &self.groups().expect("a member").layout;
+        layout.forget_replica(shard);
+        layout.forget_splits();
+    }
+
     /// Forwards a read to the node `to`, as a node in this epoch of the cluster would. Returns `false` if that node
     /// refuses it, and names no leader.
     pub async fn is_read_served(&self, to: NodeId, shard: ShardId, epoch: Epoch) -> bool {

@@ -10,7 +10,7 @@ use trandb_cluster::{
 };
 use trandb_common::Partitioning;
 use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
-use trandb_engine::{Condition, ListQuery, ShardId};
+use trandb_engine::{Condition, ListQuery, Shard, ShardId};
 use trandb_storage::Fsync;
 
 use super::{
@@ -344,19 +344,23 @@ async fn recovery_that_lacks_a_child_changes_no_group() {
 
 /// Until then, a shard may still prove a split that takes half of the keys of another shard.
 #[tokio::test(start_paused = true)]
-async fn recovered_shard_takes_no_write_before_all_have_told_their_splits() {
+async fn recovered_shard_serves_nothing_before_all_have_told_their_splits() {
     let mut cluster = Cluster::new(3).with_shards(2, 3).run().await;
     cluster.crash(&DEAD);
     let cluster = &cluster;
-    let writes = join_all((0..400).map(async |turn| {
+    let requests = join_all((0..400).map(async |turn| {
         sleep(turn * Duration::from_millis(10)).await;
-        let is_written = cluster.execute(SURVIVOR, &put("k", "v")).await.is_ok();
+        let is_served = if turn % 2 == 0 {
+            cluster.execute(SURVIVOR, &put("k", "v")).await.is_ok()
+        } else {
+            cluster.try_read(SURVIVOR, "k", 2).await.is_ok()
+        };
         let map = cluster.node(SURVIVOR).map().expect("a member");
-        assert!(!(is_written && map.is_settling()));
-        is_written
+        assert!(!(is_served && map.is_settling()));
+        is_served
     }));
-    let (recovered, written) = join(cluster.recover(SURVIVOR, &DEAD), writes).await;
-    assert!(recovered.is_ok() && written.contains(&true));
+    let (recovered, served) = join(cluster.recover(SURVIVOR, &DEAD), requests).await;
+    assert!(recovered.is_ok() && served.contains(&true));
 }
 
 /// The survivor's map is from before the resharding, or from its beginning.
@@ -381,6 +385,83 @@ async fn split_survives_the_loss_of_its_record() {
         cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
         assert_filled(&cluster, &[SURVIVOR], "kept").await;
     }
+}
+
+/// The survivor has followed the children, and has missed the splits in the map and in their parent.
+#[tokio::test(start_paused = true)]
+async fn split_survives_in_its_children_alone() {
+    for (count, patterns) in [
+        (2_u16, Partitioning::NONE),
+        (4, "t/*/".parse().expect("legal")),
+    ] {
+        let mut cluster = Cluster::new(3).run().await;
+        fill(&cluster, 0, "old").await;
+        sleep(Duration::from_secs(1)).await;
+        let map = cluster.node(SURVIVOR).map().expect("a member");
+        let parent = cluster
+            .router(SURVIVOR)
+            .inspect_replica(SHARD, |shard, _| Shard::clone(shard));
+        let resharded =
+            cluster
+                .node(0)
+                .reshard(count.try_into().expect("not 0"), patterns, after(5));
+        assert_eq!(resharded.await, Ok(()));
+        cluster.await_shards(&ALL, count).await;
+        fill(&cluster, 0, "new").await;
+        sleep(Duration::from_secs(1)).await;
+        let layout = cluster.router(0).layout();
+        cluster.crash(&DEAD);
+        let node = cluster.node(SURVIVOR);
+        node.tamper_map(|it| *it = map);
+        node.probe(SHARD)
+            .expect("a replica")
+            .tamper(|it| *it = parent.expect("a copy"));
+        node.forget_proof(SHARD);
+        cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+        let database = cluster.database(SURVIVOR).await;
+        for key in names().map(|name| key(&name)) {
+            let expected = if layout.route(&key) == SHARD {
+                "old"
+            } else {
+                "new"
+            };
+            let found = database.get(&key).await.map(|found| Some(found?.value));
+            assert_eq!(
+                found,
+                Ok(Some(value(expected))),
+                "{key:?} of {count} shards"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn split_that_the_survivor_has_only_heard_of_needs_no_consent_to_a_loss() {
+    let mut cluster = Cluster::new(5)
+        .with_shards(1, 5)
+        .on_disks(Fsync::Always)
+        .run()
+        .await;
+    fill(&cluster, 0, "old").await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[SURVIVOR]);
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+    cluster.await_shards(&[0, 1, 3, 4], 2).await;
+    sleep(Duration::from_secs(1)).await;
+    cluster.crash(&[0, 1, 3]);
+    sleep(Duration::from_secs(3)).await;
+    cluster.join(SURVIVOR).await;
+    within(10, "the survivor hears of the split", || {
+        cluster.router(SURVIVOR).layout().has_split()
+    })
+    .await;
+    cluster.crash(&[4]);
+    cluster
+        .recover(SURVIVOR, &[0, 1, 3, 4])
+        .await
+        .expect("recovered");
+    assert_filled(&cluster, &[SURVIVOR], "old").await;
 }
 
 /// Sends what a node sends that has not heard of the recovery yet.

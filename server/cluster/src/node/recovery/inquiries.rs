@@ -23,9 +23,10 @@ pub(super) async fn fetch_summaries(peers: &Peers, to: &Address) -> Option<Vec<R
         }
         response => decode(&response.ok()?)?,
     };
-    let join = |(is_partial, proven_count, summary)| ReplicaSummary {
+    let join = |(is_partial, proven_count, confirmed_patterns, summary)| ReplicaSummary {
         is_partial_copy: Some(is_partial),
         proven_count,
+        confirmed_patterns,
         ..summary
     };
     Some(rows.into_iter().map(join).collect())

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     cluster_map::{ClusterMap, MemberState, Placement},
-    group::Restart,
+    group::{Group as _, Restart},
     ids::{Epoch, GroupId, NodeId},
     limits::{LEADER_CONTACT_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
@@ -160,7 +160,14 @@ impl ManualRecovery<'_> {
         self.check_all_accounted(&survivors, &summaries)?;
         self.check_releases(&summaries)?;
         let epoch = next_epoch(&survivors, &placement);
-        self.check_missing_shards(of_all_groups, epoch)?;
+        // Within one epoch a survivor continues from its replica, and not from a map that it has only heard of.
+        let own = self.groups.members_group();
+        let map = if survivor == self.groups.node && own.epoch() == placement.epoch {
+            own.read_with(Clone::clone)
+        } else {
+            self.groups.map(Clone::clone)
+        };
+        self.check_missing_shards(&map, of_all_groups, epoch)?;
         if !self.begin_members_epoch_at(survivor, epoch).await {
             return Err(AdminError::Unknown);
         }
@@ -261,7 +268,8 @@ impl ManualRecovery<'_> {
         if is_outdated(self.groups, &summaries) {
             return Err(AdminError::Unknown);
         }
-        self.check_missing_shards(&summaries, self.groups.members_group().epoch())?;
+        let map = self.groups.map(Clone::clone);
+        self.check_missing_shards(&map, &summaries, self.groups.members_group().epoch())?;
         let mut empty = Vec::new();
         for (shard, _) in self.groups.shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
@@ -285,10 +293,10 @@ impl ManualRecovery<'_> {
     /// - A replica from before a split may have the last copy of a child's keys, and deletes them once it is recovered.
     fn check_missing_shards(
         &self,
+        map: &ClusterMap,
         summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
         members_epoch: Epoch,
     ) -> Result<(), AdminError> {
-        let map = self.groups.map(Clone::clone);
         let mut missing = Vec::new();
         for shard in map.layout().shards() {
             let summaries = summaries_of_group(summaries, GroupId::of_shard(shard));

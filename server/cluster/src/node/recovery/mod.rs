@@ -60,7 +60,7 @@
 //!   of partial copies.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A node that the recovered map lacks keeps its outdated replicas.
-//! - No recovered shard takes a write while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
+//! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none.
 //! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory. No child
 //!   is founded until then, since it would replace the replicas of a lost child.
@@ -72,6 +72,7 @@ mod admission;
 mod automatic;
 mod epochs;
 mod inquiries;
+mod kept_splits;
 mod manual;
 mod quarantine;
 mod quorum_loss;
@@ -83,6 +84,7 @@ pub use manual::RecoveredGroup;
 pub(super) use admission::{accept_map, may_serve};
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
+pub(super) use kept_splits::find_kept_splits;
 pub(super) use manual::recover;
 pub(super) use quarantine::Quarantine;
 pub(super) use spares::{find_sole_copy, may_delete_spare};

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use trandb_common::Partitioning;
 use trandb_database::protocol::HEALTH_REPORTS;
 use trandb_engine::ShardId;
 
@@ -37,6 +38,9 @@ pub(in crate::node) struct ReplicaSummary {
     /// The number of shards that its splits prove. 0 without a split, and from a release before version 13.
     #[serde(skip)]
     pub(in crate::node) proven_count: u16,
+    /// The patterns of its last split, if it knows that split to be decided.
+    #[serde(skip)]
+    pub(in crate::node) confirmed_patterns: Option<Partitioning>,
 }
 
 impl ReplicaSummary {
@@ -273,6 +277,7 @@ mod tests {
             abstains: false,
             is_partial_copy: Some(false),
             proven_count: 0,
+            confirmed_patterns: None,
             epoch: Epoch(1),
             last: Some(LogPosition { term: 1, index }),
             leader: None,
@@ -560,6 +565,7 @@ mod tests {
         let earlier = ReplicaSummary {
             is_partial_copy: Some(false),
             proven_count: 0,
+            confirmed_patterns: None,
             epoch: Epoch(3),
             last: Some(LogPosition::default()),
             leader: None,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use trandb_common::Partitioning;
 use trandb_engine::{Command, ShardId, Share, SplitCommand};
 
 use super::{inquiries::fetch_summaries, quorum_loss::ReplicaSummary};
@@ -28,6 +29,7 @@ impl ReplicaSummary {
             abstains: false,
             is_partial_copy: Some(false),
             proven_count: 0,
+            confirmed_patterns: None,
         }
     }
 
@@ -45,6 +47,7 @@ impl ReplicaSummary {
             abstains: group.abstains(),
             is_partial_copy: Some(false),
             proven_count: 0,
+            confirmed_patterns: None,
         }
     }
 }
@@ -56,6 +59,7 @@ pub(in crate::node) fn replica_summaries(groups: &Groups) -> Vec<ReplicaSummary>
         Some(replica) => ReplicaSummary {
             is_partial_copy: Some(shard.0 >= founding && !has_last_page(&replica)),
             proven_count: proven_count(groups, shard, &replica),
+            confirmed_patterns: confirmed_patterns(&replica),
             ..ReplicaSummary::new(&replica)
         },
         None => ReplicaSummary::empty(slot.epoch()),
@@ -88,6 +92,30 @@ fn proven_by(step: &SplitCommand, next_child: u16) -> Option<u16> {
         SplitCommand::Decide(_) => Some(next_child + 1),
         SplitCommand::Confirm(share) => Some(share.proven_count()),
         _ => None,
+    }
+}
+
+/// The patterns of a replica that knows its split to be decided, once it has applied its whole log.
+fn confirmed_patterns(replica: &RaftGroup<Replica>) -> Option<Partitioning> {
+    let logged = replica
+        .unapplied_commands()
+        .find_map(|command| match command.unstamped() {
+            Command::Split(step) => confirmed_by(step, &Partitioning::NONE),
+            _ => None,
+        });
+    logged.or_else(|| {
+        replica.read_with(|replica| {
+            let shard = replica.shard();
+            (shard.share().is_some() && !shard.is_unconfirmed())
+                .then(|| shard.partitioning().clone())
+        })
+    })
+}
+
+fn confirmed_by(step: &SplitCommand, patterns: &Partitioning) -> Option<Partitioning> {
+    match step {
+        SplitCommand::Partitioned(patterns, step) => confirmed_by(step, patterns),
+        step => matches!(step, SplitCommand::Confirm(_)).then(|| patterns.clone()),
     }
 }
 

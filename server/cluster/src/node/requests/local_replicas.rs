@@ -59,12 +59,14 @@ impl LocalReplicas {
         deadline: Instant,
     ) -> RouteResult {
         let group = self.led_replica(shard)?;
+        // The map settles by asking each shard for its unresolved attempts.
+        if group.epoch() != Epoch::FIRST
+            && !matches!(operation, ShardRequest::Unresolved { .. })
+            && self.groups.map(ClusterMap::is_settling)
+        {
+            return Err(RouteError::NotLeader(None));
+        }
         let response = match operation {
-            ShardRequest::Execute(_) | ShardRequest::ExecuteGated { .. }
-                if group.epoch() != Epoch::FIRST && self.groups.map(ClusterMap::is_settling) =>
-            {
-                return Err(RouteError::NotLeader(None));
-            }
             ShardRequest::Execute(command) => match Decisions::in_command(command) {
                 Some(decisions) => {
                     let request = GateRequest::Decided(command.clone(), decisions);

@@ -7,7 +7,7 @@
 //! earlier child. The map gives it that epoch once the parent confirms that it has not given its keys to the earlier child.
 //! Every shard must also have a second copy by then, so that no further recovery needs the earlier child.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use trandb_engine::ShardId;
@@ -17,7 +17,10 @@ use crate::{
     cluster_map::{ClusterMap, MapCommand},
     group::{Group as _, ReplicaId},
     ids::{Epoch, NodeId},
-    node::{recovery::find_sole_copy, replicas::replica::delete_replica},
+    node::{
+        recovery::{find_kept_splits, find_sole_copy},
+        replicas::replica::delete_replica,
+    },
 };
 
 impl Resharder {
@@ -52,10 +55,19 @@ impl Resharder {
                 .map(|shard| learn_splits(&self.router, shard)),
         )
         .await;
-        if !told.contains(&false) && groups.layout.with_epoch() == before {
+        if told.contains(&false) {
+            return;
+        }
+        let command = match find_kept_splits(groups, &self.admin.peers, layout).await {
+            // The following child gets its founders only when it is founded.
+            Some((count, patterns)) => {
+                MapCommand::RecordShardsIn(epoch, count, BTreeSet::new(), patterns)
+            }
+            None => MapCommand::Settle(epoch, layout.count()),
+        };
+        if groups.layout.with_epoch() == before {
             // After an error the next round tries again.
-            let settle = MapCommand::Settle(epoch, layout.count());
-            let _ = groups.propose_map_change(settle).await;
+            let _ = groups.propose_map_change(command).await;
         }
     }
 

@@ -81,7 +81,7 @@ impl Resharder {
             }
             let confirm = SplitCommand::Confirm(share).partitioned(layout.partitioning());
             self.propose(group, confirm, deadline).await;
-        } else if has_leftovers {
+        } else if has_leftovers && !self.groups.map(ClusterMap::is_settling) {
             let sweep = SplitCommand::Sweep {
                 now: self.admin.local_shards.clock.now(),
             };
