@@ -102,6 +102,8 @@ impl Simulation<'_> {
             Operation::StallDisk(host, ms) => {
                 self.impair_disk(host, ms, SimulatedDisk::set_stalled)
             }
+            // A new node has no reserve yet, and rightly exits if it cannot store its identity.
+            Operation::FillDisk(host, _) if self.is_joining(host) => Ok(false),
             Operation::FillDisk(host, ms) => self.impair_disk(host, ms, |disk, is_full| {
                 disk.set_free_bytes(if is_full { 0 } else { 1 << 30 });
             }),
@@ -254,6 +256,12 @@ impl Simulation<'_> {
         }
         set(&used.disk, false);
         Ok(true)
+    }
+
+    fn is_joining(&self, host: usize) -> bool {
+        let cluster = self.cluster.lock();
+        let node = cluster.processes.get(&host).and_then(|it| it.node.as_ref());
+        node.is_some_and(|node| node.map().is_none())
     }
 
     pub(super) fn is_lazy(&self) -> bool {
