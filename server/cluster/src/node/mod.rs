@@ -95,7 +95,7 @@ pub use health::{
 };
 pub use lifecycle::ExitReason;
 pub use recovery::RecoveredGroup;
-pub use requests::{router::Router, shard_request::RequestError};
+pub use requests::{request_error::RequestError, router::Router};
 pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
 

@@ -16,7 +16,7 @@ use trandb_trace::Span;
 
 use super::{
     membership::admin_command::AdminCommand,
-    requests::shard_request::{RouteResult, ShardRequest},
+    requests::{shard_request::ShardRequest, shard_response::RouteResult},
 };
 use crate::{
     cluster_map::NodeInfo,

@@ -13,7 +13,11 @@ use tokio::{
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::ceiling::{Booking, Ceiling};
 
-use super::requests::shard_request::{RequestError, RouteError, RouteResult, ShardRequest};
+use super::requests::{
+    request_error::{RequestError, RouteError},
+    shard_request::ShardRequest,
+    shard_response::RouteResult,
+};
 
 /// The memory for large replies that are not yet sent, in bytes.
 const BUDGET_BYTES: usize = 2 * PEER_BODY_BYTES_MAX;
@@ -107,7 +111,7 @@ mod tests {
     use trandb_engine::{ReadReply, VersionedValue};
 
     use super::*;
-    use crate::{codec::encode, node::requests::shard_request::ShardResponse};
+    use crate::{codec::encode, node::requests::shard_response::ShardResponse};
 
     #[tokio::test(start_paused = true)]
     async fn large_replies_take_turns() {

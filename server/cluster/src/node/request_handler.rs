@@ -25,7 +25,8 @@ use super::{
     requests::{
         local_replicas::LocalReplicas,
         read_index::{Confirmation, confirm_claims},
-        shard_request::{RouteError, RouteResult},
+        request_error::RouteError,
+        shard_response::RouteResult,
     },
 };
 use crate::{

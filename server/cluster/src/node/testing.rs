@@ -12,7 +12,9 @@ use super::{
     peer_request::{ForwardedRequest, PeerRequest},
     recovery::begin_members_epoch,
     replicas::replica::Replica,
-    requests::shard_request::{RouteError, RouteResult, ShardRequest},
+    requests::{
+        request_error::RouteError, shard_request::ShardRequest, shard_response::RouteResult,
+    },
 };
 use crate::{
     bootstrap::BootstrapRequest,

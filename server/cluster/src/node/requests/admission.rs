@@ -14,7 +14,7 @@ use trandb_database::{
 use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
-use super::shard_request::{RequestError, RouteError};
+use super::request_error::{RequestError, RouteError};
 use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine as _},
     ids::NodeId,

@@ -13,7 +13,10 @@ use trandb_common::Key;
 use trandb_engine::{Decisions, GateRequest, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
-use super::shard_request::{RequestError, RouteError, RouteResult};
+use super::{
+    request_error::{RequestError, RouteError},
+    shard_response::RouteResult,
+};
 use crate::limits::GATE_QUEUE_MAX;
 
 /// The queue of the gatekeeper.

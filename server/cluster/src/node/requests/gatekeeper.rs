@@ -20,7 +20,7 @@ use trandb_engine::{Gate, Proposal, ShardId, Verdict};
 use super::{
     gate_queue::{Arrival, Sender},
     local_replicas::LocalReplicas,
-    shard_request::ShardResponse,
+    shard_response::ShardResponse,
 };
 use crate::{
     group::{Group as _, RaftGroup},

@@ -13,7 +13,9 @@ use super::{
     forward_window::ForwardWindows,
     local_replicas::LocalReplicas,
     read_index::confirmed_claim,
-    shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
+    request_error::{RequestError, RouteError},
+    shard_request::ShardRequest,
+    shard_response::{RouteResult, ShardResponse},
 };
 use crate::{
     cluster_map::ClusterMap,

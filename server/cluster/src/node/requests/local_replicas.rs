@@ -14,7 +14,9 @@ use super::{
     gate_queue::GateQueue,
     long_counts,
     read_index::{self, Confirmation, ReadIndexSender},
-    shard_request::{RequestError, RouteError, RouteResult, ShardRequest, ShardResponse},
+    request_error::{RequestError, RouteError},
+    shard_request::ShardRequest,
+    shard_response::{RouteResult, ShardResponse},
 };
 use crate::{
     cluster_map::ClusterMap,

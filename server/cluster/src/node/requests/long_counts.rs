@@ -4,7 +4,10 @@ use tokio::task::yield_now;
 use trandb_common::KeyRange;
 use trandb_engine::{AttemptId, Limit, ListQuery, QueryReply, Shard, ViewReply};
 
-use super::shard_request::{RouteError, RouteResult, ShardResponse};
+use super::{
+    request_error::RouteError,
+    shard_response::{RouteResult, ShardResponse},
+};
 use crate::{group::RaftGroup, node::replicas::replica::Replica};
 
 /// Counts the keys of a shard that has leftovers of a split. Like a count of several shards, it is not of one moment.

@@ -23,7 +23,9 @@ use trandb_engine::{Batch, Command, Limit, Reply, Shard, ShardId};
 
 use super::{
     leader_client::LeaderClient,
-    shard_request::{RequestError, ShardRequest, ShardResponse, is_append, returns_values},
+    request_error::RequestError,
+    shard_request::{ShardRequest, is_append, returns_values},
+    shard_response::ShardResponse,
 };
 use crate::{
     group::StateMachine as _,

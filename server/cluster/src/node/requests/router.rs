@@ -20,7 +20,9 @@ use trandb_trace::{Instrument as _, Stage};
 use super::{
     leader_client::LeaderClient,
     request_batcher::{self, RequestBatcher},
-    shard_request::{RequestError, ShardRequest, ShardResponse},
+    request_error::RequestError,
+    shard_request::ShardRequest,
+    shard_response::ShardResponse,
 };
 use crate::{
     group::{Group as _, RaftGroup},

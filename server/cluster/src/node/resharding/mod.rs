@@ -30,7 +30,7 @@ use super::{
     health::standstill::Standstill,
     membership::admin::Admin,
     replicas::{factory::ReplicaFactory, groups::Groups, replica::Replica},
-    requests::{router::Router, shard_request::ShardResponse},
+    requests::{router::Router, shard_response::ShardResponse},
 };
 use crate::group::RaftGroup;
 

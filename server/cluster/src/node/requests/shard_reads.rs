@@ -1,0 +1,73 @@
+//! Answers the read-only requests from the state of a shard.
+
+use trandb_common::{Key, limits::LIST_LIMIT_MAX, wire::ListedKey};
+use trandb_engine::{Limit, ListQuery, ListedEntry, ReadReply, Shard};
+
+use super::{shard_request::ShardRequest, shard_response::ShardResponse};
+
+impl ShardRequest {
+    /// Answers a read-only request from the state of the shard. Returns `None` for a command.
+    pub(crate) fn read_from(&self, shard: &Shard) -> Option<ShardResponse> {
+        Some(match self {
+            Self::Execute(_) | Self::ExecuteGated { .. } => return None,
+            Self::Read(key) => ShardResponse::Read(shard.read(key)),
+            Self::ReadBatch(keys) => ShardResponse::ReadBatch(read_batch(shard, keys)),
+            Self::ListForward {
+                prefix,
+                after,
+                before,
+                limit,
+            } => {
+                let query = ListQuery {
+                    after: after.clone(),
+                    before: before.clone(),
+                    ..ListQuery::new(prefix, LIST_LIMIT_MAX.min(*limit))
+                };
+                let row = |ListedEntry {
+                               key, version, size, ..
+                           }| ListedKey { key, version, size };
+                ShardResponse::ListedForward(shard.list(&query).into_iter().map(row).collect())
+            }
+            Self::List(query) => ShardResponse::Listed(shard.list(&ListQuery {
+                limit: query.limit.min(LIST_LIMIT_MAX),
+                ..ListQuery::clone(query)
+            })),
+            Self::Query(query) => ShardResponse::Query(shard.query(query)),
+            Self::TransactionStatus(transaction) => {
+                ShardResponse::TransactionStatus(shard.transaction_status(*transaction))
+            }
+            Self::Unresolved { since, limit } => {
+                ShardResponse::Unresolved(shard.unresolved(*since, *limit))
+            }
+            Self::BackupPage { attempt, after } => {
+                match shard.backup_page(*attempt, after.as_ref()) {
+                    Some(page) if page.entries.iter().any(|(.., ttl)| ttl.is_some()) => {
+                        ShardResponse::BackupPage(page)
+                    }
+                    page => ShardResponse::PermanentEntries(page.map(|page| {
+                        page.entries
+                            .into_iter()
+                            .map(|(key, value, _)| (key, value))
+                            .collect()
+                    })),
+                }
+            }
+        })
+    }
+}
+
+fn read_batch(shard: &Shard, keys: &[Key]) -> Vec<ReadReply> {
+    let mut replies = Vec::with_capacity(keys.len());
+    let mut bytes = 0;
+    for key in keys {
+        let reply = shard.read(key);
+        if let ReadReply::Done(Some(found)) | ReadReply::Expiring(found, _) = &reply {
+            bytes += found.value.len();
+        }
+        replies.push(reply);
+        if Limit::BatchBytes.is_reached_by(bytes) {
+            break;
+        }
+    }
+    replies
+}
