@@ -28,65 +28,43 @@ use tokio::{
 use trandb_database::task;
 use trandb_storage::SnapshotError;
 
+use self::{
+    elections::{failover::Failover, leader_contact::LeaderContact, pacemaker},
+    messages::{network::ReplicaClientFactory, replica_client::LocalReplica, rpc, rpc_handler},
+    reads::{
+        lease::Lease,
+        read_barrier::{self, BarrierWaiter},
+    },
+    snapshots::{
+        replacement::{FollowerRequest, OwnRequest},
+        snapshot_receiver::{self, IncomingSnapshot, ReceiveFailure},
+    },
+    state::{log::Log, state_machine_store::StateMachineStore},
+    types::TypeConfig,
+    writes::{proposal_batcher::ProposalBatcher, urgency},
+};
+use super::{
+    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme, Restart,
+    StateLifecycle, StateMachine, Status,
+};
 use crate::{
     ids::{Epoch, GroupId, NodeId},
     transport::{Address, Refusal, Request, Transport},
 };
 
-use super::{
-    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme, Restart,
-    StateLifecycle, StateMachine, Status,
-};
-
-use self::{
-    failover::Failover,
-    leader_contact::LeaderContact,
-    lease::Lease,
-    log::Log,
-    network::ReplicaClientFactory,
-    proposal_batcher::ProposalBatcher,
-    read_barrier::BarrierWaiter,
-    replacement::{FollowerRequest, OwnRequest},
-    replica_client::LocalReplica,
-    snapshot_receiver::{IncomingSnapshot, ReceiveFailure},
-    state_machine_store::StateMachineStore,
-    types::TypeConfig,
-};
-
-mod append_stream;
 mod disk;
-mod entry_format;
-mod failover;
-mod fingerprints;
-mod leader_contact;
-mod leadership;
-mod lease;
-mod log;
+mod elections;
 mod maintenance;
 mod membership;
-mod network;
-mod pacemaker;
-mod proposal_batcher;
-mod proposals;
-mod quorum_check;
-mod read_barrier;
-mod replacement;
-mod replica_client;
-mod replica_state;
-mod rpc;
-mod rpc_handler;
+mod messages;
+mod reads;
 mod runtime;
 mod settings;
-mod snapshot_permits;
-mod snapshot_receiver;
-mod snapshot_sender;
-mod snapshot_writer;
-mod stale_state;
-mod state_machine_store;
+mod snapshots;
+mod state;
 mod status;
-mod successor;
 mod types;
-mod urgency;
+mod writes;
 
 pub use disk::{
     first_replica::{store_first_replica, store_unused_slot},
@@ -94,12 +72,12 @@ pub use disk::{
     replay::{Replay, ReplayError},
     store::GroupStore,
 };
-pub use leadership::{Leadership, Voter};
-pub use replica_state::ReplicaState;
+pub use reads::leadership::{Leadership, Voter};
 pub use settings::Settings;
-pub use snapshot_permits::SnapshotPermits;
+pub use snapshots::snapshot_permits::SnapshotPermits;
+pub(crate) use snapshots::successor::Succession;
+pub use state::replica_state::ReplicaState;
 pub use status::Progress;
-pub(crate) use successor::Succession;
 
 type Raft<S> = openraft::Raft<TypeConfig<S>, StateMachineStore<S>>;
 

@@ -3,13 +3,12 @@
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
 use trandb_database::task;
 
+use super::{Inner, RaftGroup, state::state_machine_store::AppliedState, types::position};
 use crate::{
     group::{LogPosition, Membership, ReplicaId, Role, StateMachine, Status},
     ids::{Epoch, GroupId},
     limits::LEADER_CONTACT_TIMEOUT,
 };
-
-use super::{Inner, RaftGroup, state_machine_store::AppliedState, types::position};
 
 /// The progress of a replica, for tests. They compare it after every tick, for which a full
 /// [`Status`] is too slow.

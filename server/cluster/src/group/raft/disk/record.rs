@@ -11,7 +11,7 @@ use crate::{
     group::{
         LogPosition, ReplicaId,
         raft::{
-            entry_format::{Entry, Membership},
+            state::entry_format::{Entry, Membership},
             types::{SnapshotMeta, StoredMembership, VoteOf, log_id, position},
         },
     },

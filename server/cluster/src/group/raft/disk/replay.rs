@@ -7,21 +7,20 @@
 use openraft::LogIdOptionExt as _;
 use trandb_storage::{OpenError, SnapshotReader};
 
+use super::record::{Record, SlotState, SnapshotHeader};
 use crate::{
     codec::{InvalidRecord, decode_record},
     group::{
         Restart, Settings, StateLifecycle, StateMachine,
         raft::{
-            replica_state::ReplicaState,
+            state::{
+                entry_format::{Entry, load_entry},
+                replica_state::ReplicaState,
+            },
             types::{LogId, log_id},
         },
     },
     ids::GroupId,
-};
-
-use super::{
-    super::entry_format::{Entry, load_entry},
-    record::{Record, SlotState, SnapshotHeader},
 };
 
 /// The reason why a replica cannot be rebuilt.

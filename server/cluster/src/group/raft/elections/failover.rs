@@ -3,8 +3,8 @@
 //! openraft lets a follower refuse votes for 500 ms after its leader's last message, and campaign 250 to 500 ms later.
 //! That patience protects a leader that is only slow. A process that has ended is easier to recognize: it has
 //! [hung up](crate::transport::Transport::has_hung_up). Its followers then wait only for the 250 ms that they have
-//! promised to its [lease](super::lease). A voter that is still connected to the leader refuses their pre-votes, so one
-//! broken connection deposes nobody.
+//! promised to its [lease](crate::group::raft::reads::lease). A voter that is still connected to the leader refuses
+//! their pre-votes, so one broken connection deposes nobody.
 //!
 //! To vote that early, a follower turns openraft's promise off, which lasts for the rest of the term. The leader may turn
 //! out to be alive. So in such a term this module keeps the promise itself.
@@ -20,13 +20,15 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 
-use super::{
-    Inner, Settings,
-    rpc::shutting_down,
-    types::{TypeConfig, VoteOf, position},
-};
 use crate::{
-    group::{ReplicaId, StateMachine},
+    group::{
+        ReplicaId, StateMachine,
+        raft::{
+            Inner, Settings,
+            messages::rpc::shutting_down,
+            types::{TypeConfig, VoteOf, position},
+        },
+    },
     transport::{Address, Refusal},
 };
 
@@ -37,7 +39,7 @@ mod tests;
 const CAMPAIGN_TURN: Duration = Duration::from_millis(15);
 
 /// A follower's state for fast failovers.
-pub(super) struct Failover {
+pub(in crate::group::raft) struct Failover {
     has_hung_up: Box<dyn Fn(&Address) -> bool + Send + Sync>,
     /// The silence after which a leader that has hung up is replaced.
     promise: Duration,
@@ -59,13 +61,13 @@ struct KnownLeader {
 
 /// The two rounds of an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ballot {
+pub(in crate::group::raft) enum Ballot {
     PreVote,
     Vote,
 }
 
 impl Failover {
-    pub(super) fn new(
+    pub(in crate::group::raft) fn new(
         settings: &Settings,
         has_hung_up: impl Fn(&Address) -> bool + Send + Sync + 'static,
     ) -> Self {
@@ -78,7 +80,7 @@ impl Failover {
     }
 
     /// Renews the promise to the leader with `vote`. Must be called before openraft can acknowledge that leader's message.
-    pub(super) async fn hear(&self, vote: VoteOf) {
+    pub(in crate::group::raft) async fn hear(&self, vote: VoteOf) {
         let mut leader = self.leader.lock().await;
         if leader.is_none_or(|known| known.vote <= vote) {
             let is_released = leader.is_some_and(|known| known.vote == vote && known.is_released);
@@ -93,7 +95,7 @@ impl Failover {
 
 impl<S: StateMachine> Inner<S> {
     /// Answers a candidate.
-    pub(super) async fn vote(
+    pub(in crate::group::raft) async fn vote(
         &self,
         ballot: Ballot,
         request: VoteRequest<TypeConfig<S>>,

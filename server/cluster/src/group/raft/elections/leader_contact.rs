@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 /// The number of entries that a leader had committed at some time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CommitReport {
-    pub(super) at: Instant,
-    pub(super) entries: u64,
+pub(in crate::group::raft) struct CommitReport {
+    pub(in crate::group::raft) at: Instant,
+    pub(in crate::group::raft) entries: u64,
 }
 
 /// A replica's last contact with a leader. For a leader, it is the last contact with a majority.
 #[derive(Default)]
-pub(super) struct LeaderContact(Mutex<State>);
+pub(in crate::group::raft) struct LeaderContact(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -48,19 +48,19 @@ impl LeaderContact {
     }
 
     /// Records a contact now.
-    pub(super) fn record(&self) {
+    pub(in crate::group::raft) fn record(&self) {
         self.state().last_contact = Some(Instant::now());
     }
 
     /// Whether the last contact is less than `time` ago.
-    pub(super) fn within(&self, time: Duration) -> bool {
+    pub(in crate::group::raft) fn within(&self, time: Duration) -> bool {
         self.state()
             .last_contact
             .is_some_and(|last| last.elapsed() < time)
     }
 
     /// Records a report that has arrived while the replica had applied `applied_entries`.
-    pub(super) fn record_commit(&self, report: CommitReport, applied_entries: u64) {
+    pub(in crate::group::raft) fn record_commit(&self, report: CommitReport, applied_entries: u64) {
         let mut state = self.state();
         state.advance(applied_entries);
         let [first, last] = state.unapplied;
@@ -68,23 +68,23 @@ impl LeaderContact {
     }
 
     /// The time since a state with `applied_entries` was last known to hold all committed entries.
-    pub(super) fn age(&self, applied_entries: u64) -> Option<Duration> {
+    pub(in crate::group::raft) fn age(&self, applied_entries: u64) -> Option<Duration> {
         let mut state = self.state();
         state.advance(applied_entries);
         state.current_at.map(|at| at.elapsed())
     }
 
     /// Whether the replica leads, and no majority has acknowledged that for a while.
-    pub(super) fn lacks_majority(&self) -> bool {
+    pub(in crate::group::raft) fn lacks_majority(&self) -> bool {
         self.state().lacks_majority
     }
 
-    pub(super) fn set_lacks_majority(&self, lacks_majority: bool) {
+    pub(in crate::group::raft) fn set_lacks_majority(&self, lacks_majority: bool) {
         self.state().lacks_majority = lacks_majority;
     }
 
     /// Whether the replica leads, and is in a [quiet phase](super::quorum_check).
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(in crate::group::raft) fn is_quiet(&self) -> bool {
         self.state().is_quiet
     }
 

@@ -3,18 +3,24 @@
 //! openraft would send the heartbeats of each replica in a phase of its own, which would be most of the
 //! cost of an idle node. The pacemakers of a node wake together, so one send to a peer carries the heartbeats
 //! of all groups. A group without new entries skips every second heartbeat, unless heartbeats renew a
-//! [lease](super::lease).
+//! [lease](crate::group::raft::reads::lease).
 
 use std::sync::Weak;
 
 use openraft::{ServerState, async_runtime::WatchReceiver as _};
 use trandb_database::task::sleep_coalesced;
 
-use super::{Inner, Settings, maintenance, quorum_check::QuorumCheck};
-use crate::group::StateMachine;
+use super::quorum_check::QuorumCheck;
+use crate::group::{
+    StateMachine,
+    raft::{Inner, Settings, maintenance},
+};
 
 /// Runs until the replica is dropped or has stopped.
-pub(super) async fn run<S: StateMachine>(replica: Weak<Inner<S>>, settings: Settings) {
+pub(in crate::group::raft) async fn run<S: StateMachine>(
+    replica: Weak<Inner<S>>,
+    settings: Settings,
+) {
     let heartbeat = settings.heartbeat;
     let (mut log_end, mut skips) = (None, false);
     let mut quorum_check = QuorumCheck::new(&settings);

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use super::Settings;
+use crate::group::raft::Settings;
 
 /// Counts the beats for which a leader has lacked a majority.
 pub(super) struct QuorumCheck {
@@ -20,7 +20,7 @@ pub(super) struct QuorumCheck {
 }
 
 impl QuorumCheck {
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub(in crate::group::raft) fn new(settings: &Settings) -> Self {
         Self {
             heartbeat: settings.heartbeat,
             election_max: settings.election_max,

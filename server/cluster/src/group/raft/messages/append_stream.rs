@@ -4,7 +4,7 @@
 //! clients that write one after another, that doubles the number of requests. An empty request
 //! therefore waits briefly for one with entries, which carries the same commit index. The commit
 //! index only makes followers apply what the leader has applied already. That matters to a watch and to a
-//! request that waits for a lock, so the delay is shorter while it is [urgent](super::urgency).
+//! request that waits for a lock, so the delay is shorter while it is [urgent](crate::group::raft::writes::urgency).
 //!
 //! A follower *trails* if a majority has committed its entries without it. Its next request waits, and so
 //! carries several batches. A follower that a commit has needed never waits.
@@ -27,13 +27,17 @@ use openraft::{
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{group::StateMachine, transport::Transport};
-
-use super::{
-    log::needs_sync,
-    replica_client::ReplicaClient,
-    types::{TypeConfig, position},
-    urgency::Urgency,
+use super::replica_client::ReplicaClient;
+use crate::{
+    group::{
+        StateMachine,
+        raft::{
+            state::log::needs_sync,
+            types::{TypeConfig, position},
+            writes::urgency::Urgency,
+        },
+    },
+    transport::Transport,
 };
 
 /// Delay of a request without entries, in case one with entries follows: much less than a
@@ -136,20 +140,18 @@ mod tests {
     use trandb_common::Key;
     use trandb_engine::{AttemptId, Command, Condition, Decision, Finalize, LogTime, Shard};
 
-    use super::{
-        super::{
-            lease::Lease,
-            log::Log,
-            replica_client::LocalReplica,
-            rpc::AppendResponse,
-            state_machine_store::StateMachineStore,
-            types::{EntryOf, LogId, Proposal, VoteOf, log_id},
-        },
-        *,
-    };
+    use super::*;
     use crate::{
         codec::encode,
-        group::{LogPosition, ReplicaId, Settings, SnapshotPermits},
+        group::{
+            LogPosition, ReplicaId, Settings, SnapshotPermits,
+            raft::{
+                messages::{replica_client::LocalReplica, rpc::AppendResponse},
+                reads::lease::Lease,
+                state::{log::Log, state_machine_store::StateMachineStore},
+                types::{EntryOf, LogId, Proposal, VoteOf, log_id},
+            },
+        },
         ids::{Epoch, GroupId, NodeId},
         transport::{Address, Request, TransportError},
     };

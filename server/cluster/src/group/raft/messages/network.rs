@@ -18,17 +18,23 @@ use super::{
     append_stream,
     replica_client::{LocalReplica, ReplicaClient},
     rpc::{self, RaftRequest, TransferError, TransferRequest},
-    state_machine_store::{ReceivedState, Snapshot},
-    types::{TypeConfig, VoteOf},
 };
 use crate::{
-    group::{ReplicaId, StateMachine},
+    group::{
+        ReplicaId, StateMachine,
+        raft::{
+            state::state_machine_store::{ReceivedState, Snapshot},
+            types::{TypeConfig, VoteOf},
+        },
+    },
     limits::VOTE_TIMEOUT,
     transport::{Address, Transport},
 };
 
 /// Creates a client for each other replica.
-pub(super) struct ReplicaClientFactory<S: StateMachine, T>(pub(super) Arc<LocalReplica<S, T>>);
+pub(in crate::group::raft) struct ReplicaClientFactory<S: StateMachine, T>(
+    pub(in crate::group::raft) Arc<LocalReplica<S, T>>,
+);
 
 /// The return type that openraft requires of `stream_append`.
 type AppendStreamFuture<'s, S> = BoxFuture<

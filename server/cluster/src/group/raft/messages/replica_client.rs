@@ -10,53 +10,55 @@ use openraft::{
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::rpc::{AppendRequest, AppendResponse, RaftRequest};
 use crate::{
     codec::{decode, encode},
-    group::{ReplicaId, StateMachine},
+    group::{
+        ReplicaId, StateMachine,
+        raft::{
+            elections::leader_contact::LeaderContact,
+            reads::lease::Lease,
+            snapshots::{
+                replacement::FollowerRequest,
+                snapshot_permits::{SnapshotPermit, SnapshotPermits},
+            },
+            state::{log::Log, state_machine_store::StateMachineStore},
+            types::TypeConfig,
+        },
+    },
     ids::{Epoch, GroupId},
     limits::{APPEND_TIMEOUT, BULK_BYTES, LINK_BYTES_PER_MILLISECOND_MIN},
     transport::{Address, Refusal, Request, Transport, TransportError},
 };
 
-use super::{
-    leader_contact::LeaderContact,
-    lease::Lease,
-    log::Log,
-    replacement::FollowerRequest,
-    rpc::{AppendRequest, AppendResponse, RaftRequest},
-    snapshot_permits::{SnapshotPermit, SnapshotPermits},
-    state_machine_store::StateMachineStore,
-    types::TypeConfig,
-};
-
 /// The local replica, as the clients see it.
-pub(super) struct LocalReplica<S: StateMachine, T> {
-    pub(super) transport: Arc<T>,
-    pub(super) group: GroupId,
-    pub(super) epoch: Epoch,
-    pub(super) id: ReplicaId,
-    pub(super) log: Log<S>,
-    pub(super) state_machine: StateMachineStore<S>,
-    pub(super) snapshot_permits: SnapshotPermits,
+pub(in crate::group::raft) struct LocalReplica<S: StateMachine, T> {
+    pub(in crate::group::raft) transport: Arc<T>,
+    pub(in crate::group::raft) group: GroupId,
+    pub(in crate::group::raft) epoch: Epoch,
+    pub(in crate::group::raft) id: ReplicaId,
+    pub(in crate::group::raft) log: Log<S>,
+    pub(in crate::group::raft) state_machine: StateMachineStore<S>,
+    pub(in crate::group::raft) snapshot_permits: SnapshotPermits,
     /// The size of a snapshot's chunk.
-    pub(super) snapshot_chunk_bytes: usize,
-    pub(super) leader_contact: Arc<LeaderContact>,
-    pub(super) lease: Arc<Lease>,
-    pub(super) follower_replacement: Arc<FollowerRequest>,
+    pub(in crate::group::raft) snapshot_chunk_bytes: usize,
+    pub(in crate::group::raft) leader_contact: Arc<LeaderContact>,
+    pub(in crate::group::raft) lease: Arc<Lease>,
+    pub(in crate::group::raft) follower_replacement: Arc<FollowerRequest>,
 }
 
 /// Sends requests to one replica.
-pub(super) struct ReplicaClient<S: StateMachine, T> {
-    pub(super) local: Arc<LocalReplica<S, T>>,
-    pub(super) id: ReplicaId,
+pub(in crate::group::raft) struct ReplicaClient<S: StateMachine, T> {
+    pub(in crate::group::raft) local: Arc<LocalReplica<S, T>>,
+    pub(in crate::group::raft) id: ReplicaId,
     /// The address of the node that holds the replica.
-    pub(super) address: Address,
+    pub(in crate::group::raft) address: Address,
     /// Kept for the next attempt to send a snapshot.
-    pub(super) snapshot_permit: Option<SnapshotPermit>,
+    pub(in crate::group::raft) snapshot_permit: Option<SnapshotPermit>,
 }
 
 impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
-    pub(super) async fn call_raw(
+    pub(in crate::group::raft) async fn call_raw(
         &self,
         body: Bytes,
         timeout: Duration,
@@ -82,11 +84,11 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
     }
 
     /// Encodes a request to this replica.
-    pub(super) fn encode_request(&self, message: &RaftRequest<S>) -> Bytes {
+    pub(in crate::group::raft) fn encode_request(&self, message: &RaftRequest<S>) -> Bytes {
         encode(&(self.id.created, message))
     }
 
-    pub(super) async fn call<A: DeserializeOwned>(
+    pub(in crate::group::raft) async fn call<A: DeserializeOwned>(
         &self,
         message: &RaftRequest<S>,
         timeout: Duration,
@@ -96,7 +98,7 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         decode(&response).ok_or_else(malformed_response)
     }
 
-    pub(super) async fn append(
+    pub(in crate::group::raft) async fn append(
         &self,
         mut request: AppendEntriesRequest<TypeConfig<S>>,
     ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
@@ -126,7 +128,9 @@ fn malformed_response<S: StateMachine>() -> RPCError<TypeConfig<S>> {
 
 /// Maps errors to openraft's. A refusal will repeat itself, so it is retried with growing delays,
 /// like an unreachable replica.
-pub(super) fn rpc_error<S: StateMachine>(error: TransportError) -> RPCError<TypeConfig<S>> {
+pub(in crate::group::raft) fn rpc_error<S: StateMachine>(
+    error: TransportError,
+) -> RPCError<TypeConfig<S>> {
     match error {
         TransportError::Unreachable(_)
         | TransportError::Refused(

@@ -20,32 +20,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::{InvalidRecord, decode_prefix},
-    group::{LogPosition, ReplicaId, StateMachine},
+    group::{
+        LogPosition, ReplicaId, StateMachine,
+        raft::{
+            state::entry_format::{Entry, Membership, load_entry, store_entry},
+            types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, VoteOf, log_id, position},
+        },
+    },
     transport::Refusal,
-};
-
-use super::{
-    entry_format::{Entry, Membership, load_entry, store_entry},
-    types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, VoteOf, log_id, position},
 };
 
 #[cfg(test)]
 mod tests;
 
 /// Splits a request's body into the creation of the replica that it is addressed to, and the rest.
-pub(super) fn split_target(body: &Bytes) -> Option<(LogPosition, Bytes)> {
+pub(in crate::group::raft) fn split_target(body: &Bytes) -> Option<(LogPosition, Bytes)> {
     decode_prefix(body)
 }
 
 /// Every error of openraft itself stops the replica.
-pub(super) fn shutting_down(_: impl std::error::Error) -> Refusal {
+pub(in crate::group::raft) fn shutting_down(_: impl std::error::Error) -> Refusal {
     Refusal::ShuttingDown
 }
 
 /// A request to another replica.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
-pub(super) enum RaftRequest<S: StateMachine> {
+pub(in crate::group::raft) enum RaftRequest<S: StateMachine> {
     Append(AppendRequest<S::Command>),
     Vote(VoteRequest),
     PreVote(VoteRequest),
@@ -59,7 +60,7 @@ pub(super) enum RaftRequest<S: StateMachine> {
 /// A vote for a candidate in a term.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(into = "VoteFields", try_from = "VoteFields")]
-pub(super) struct Vote(pub(super) VoteOf);
+pub(in crate::group::raft) struct Vote(pub(in crate::group::raft) VoteOf);
 
 #[derive(Serialize, Deserialize)]
 struct VoteFields {
@@ -93,7 +94,7 @@ impl TryFrom<VoteFields> for Vote {
 
 /// A leader's entries, or its heartbeat if there are none.
 #[derive(Serialize, Deserialize)]
-pub(super) struct AppendRequest<C> {
+pub(in crate::group::raft) struct AppendRequest<C> {
     leader: Vote,
     /// The entry before the first one of this request.
     previous: Option<LogPosition>,
@@ -102,7 +103,7 @@ pub(super) struct AppendRequest<C> {
 }
 
 impl<C: Send + Sync + 'static> AppendRequest<C> {
-    pub(super) fn new<S: StateMachine<Command = C>>(
+    pub(in crate::group::raft) fn new<S: StateMachine<Command = C>>(
         request: &AppendEntriesRequest<TypeConfig<S>>,
     ) -> Self {
         Self {
@@ -113,7 +114,7 @@ impl<C: Send + Sync + 'static> AppendRequest<C> {
         }
     }
 
-    pub(super) fn load<S: StateMachine<Command = C>>(
+    pub(in crate::group::raft) fn load<S: StateMachine<Command = C>>(
         self,
     ) -> Result<AppendEntriesRequest<TypeConfig<S>>, InvalidRecord> {
         Ok(AppendEntriesRequest {
@@ -130,7 +131,7 @@ impl<C: Send + Sync + 'static> AppendRequest<C> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum AppendResponse {
+pub(in crate::group::raft) enum AppendResponse {
     /// The follower holds all entries of the request.
     Success,
     /// No node sends this variant. It keeps the numbers of the later ones.
@@ -141,7 +142,9 @@ pub(super) enum AppendResponse {
 }
 
 impl AppendResponse {
-    pub(super) fn new<S: StateMachine>(result: &AppendResult<TypeConfig<S>>) -> Self {
+    pub(in crate::group::raft) fn new<S: StateMachine>(
+        result: &AppendResult<TypeConfig<S>>,
+    ) -> Self {
         match result {
             Ok(_) => Self::Success,
             Err(AppendError::Conflict { .. }) => Self::Conflict,
@@ -151,7 +154,7 @@ impl AppendResponse {
 
     /// The result of a request with the entries after `previous` up to `last`. Returns `None` if that request cannot
     /// have this response.
-    pub(super) fn load<S: StateMachine>(
+    pub(in crate::group::raft) fn load<S: StateMachine>(
         self,
         previous: Option<LogId>,
         last: Option<LogId>,
@@ -169,7 +172,7 @@ impl AppendResponse {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct VoteRequest {
+pub(in crate::group::raft) struct VoteRequest {
     candidate: Vote,
     last: Option<LogPosition>,
     /// Whether the leader of the previous term has asked the candidate to take over.
@@ -177,7 +180,9 @@ pub(super) struct VoteRequest {
 }
 
 impl VoteRequest {
-    pub(super) fn new<S: StateMachine>(request: &raft::VoteRequest<TypeConfig<S>>) -> Self {
+    pub(in crate::group::raft) fn new<S: StateMachine>(
+        request: &raft::VoteRequest<TypeConfig<S>>,
+    ) -> Self {
         Self {
             candidate: Vote(request.vote),
             last: request.last_log_id.as_ref().map(position),
@@ -187,7 +192,7 @@ impl VoteRequest {
 
     /// `own_vote` is the candidate and the term of the receiver's latest vote. A term has one leader, so a transfer
     /// comes from the receiver's leader if it is for the next term.
-    pub(super) fn load<S: StateMachine>(
+    pub(in crate::group::raft) fn load<S: StateMachine>(
         self,
         own_vote: Option<(ReplicaId, u64)>,
     ) -> raft::VoteRequest<TypeConfig<S>> {
@@ -204,7 +209,7 @@ impl VoteRequest {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct VoteResponse {
+pub(in crate::group::raft) struct VoteResponse {
     /// The voter's vote after the request.
     vote: Vote,
     pub(super) is_granted: bool,
@@ -212,7 +217,9 @@ pub(super) struct VoteResponse {
 }
 
 impl VoteResponse {
-    pub(super) fn new<S: StateMachine>(response: &raft::VoteResponse<TypeConfig<S>>) -> Self {
+    pub(in crate::group::raft) fn new<S: StateMachine>(
+        response: &raft::VoteResponse<TypeConfig<S>>,
+    ) -> Self {
         Self {
             vote: Vote(response.vote),
             is_granted: response.vote_granted,
@@ -220,14 +227,14 @@ impl VoteResponse {
         }
     }
 
-    pub(super) fn load<S: StateMachine>(self) -> raft::VoteResponse<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load<S: StateMachine>(self) -> raft::VoteResponse<TypeConfig<S>> {
         raft::VoteResponse::new(self.vote.0, self.last.map(log_id), self.is_granted)
     }
 }
 
 /// Tells a voter that its leader hands over to `successor`.
 #[derive(Serialize, Deserialize)]
-pub(super) struct TransferRequest {
+pub(in crate::group::raft) struct TransferRequest {
     leader: Vote,
     successor: ReplicaId,
     /// The leader's last entry, which the successor needs.
@@ -235,7 +242,9 @@ pub(super) struct TransferRequest {
 }
 
 impl TransferRequest {
-    pub(super) fn new<S: StateMachine>(request: &TransferLeaderRequest<TypeConfig<S>>) -> Self {
+    pub(in crate::group::raft) fn new<S: StateMachine>(
+        request: &TransferLeaderRequest<TypeConfig<S>>,
+    ) -> Self {
         Self {
             leader: Vote(*request.from_leader()),
             successor: *request.to_node_id(),
@@ -243,7 +252,9 @@ impl TransferRequest {
         }
     }
 
-    pub(super) fn load<S: StateMachine>(self) -> TransferLeaderRequest<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load<S: StateMachine>(
+        self,
+    ) -> TransferLeaderRequest<TypeConfig<S>> {
         TransferLeaderRequest::new(self.leader.0, self.successor, self.last.map(log_id))
     }
 }
@@ -262,7 +273,9 @@ pub(super) enum TransferError {
 }
 
 impl TransferError {
-    pub(super) fn new<S: StateMachine>(error: &TransferLeaderError<TypeConfig<S>>) -> Self {
+    pub(in crate::group::raft) fn new<S: StateMachine>(
+        error: &TransferLeaderError<TypeConfig<S>>,
+    ) -> Self {
         match error {
             TransferLeaderError::VoteChanged { expected, actual } => Self::VoteChanged {
                 expected: Vote(*expected),
@@ -275,7 +288,9 @@ impl TransferError {
         }
     }
 
-    pub(super) fn load<S: StateMachine>(self) -> TransferLeaderError<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load<S: StateMachine>(
+        self,
+    ) -> TransferLeaderError<TypeConfig<S>> {
         match self {
             Self::VoteChanged { expected, actual } => TransferLeaderError::VoteChanged {
                 expected: expected.0,
@@ -292,12 +307,12 @@ impl TransferError {
 /// Identifies the chunk that follows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "ChunkFields", try_from = "ChunkFields")]
-pub(super) struct ChunkHeader {
+pub(in crate::group::raft) struct ChunkHeader {
     /// The vote of the sending leader.
-    pub(super) vote: VoteOf,
-    pub(super) meta: SnapshotMeta,
+    pub(in crate::group::raft) vote: VoteOf,
+    pub(in crate::group::raft) meta: SnapshotMeta,
     /// Starts at 0.
-    pub(super) number: u64,
+    pub(in crate::group::raft) number: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -345,7 +360,7 @@ impl TryFrom<ChunkFields> for ChunkHeader {
 
 /// The response to a chunk.
 #[derive(Serialize, Deserialize)]
-pub(super) enum ChunkResponse {
+pub(in crate::group::raft) enum ChunkResponse {
     /// The next chunk may be sent.
     Continue,
     /// The snapshot was installed, or ignored because there is a newer leader. Has the receiver's vote.
@@ -353,6 +368,6 @@ pub(super) enum ChunkResponse {
     /// The chunk was out of order, or the node is receiving another snapshot. The sender must start
     /// again later.
     Rejected,
-    /// Like `Rejected`, and the replica asks for its [replacement](super::replacement).
+    /// Like `Rejected`, and the replica asks for its [replacement](crate::group::raft::snapshots::replacement).
     LacksMemory,
 }

@@ -9,23 +9,26 @@ use openraft::{
 };
 use tokio::time::Instant;
 
+use super::rpc::{
+    AppendResponse, RaftRequest, TransferError, VoteRequest, VoteResponse, shutting_down,
+};
 use crate::{
     codec::{decode_prefix, encode},
-    group::StateMachine,
+    group::{
+        StateMachine,
+        raft::{
+            Inner,
+            elections::failover::Ballot,
+            snapshots::snapshot_receiver::{can_receive, receive_chunk},
+            types::TypeConfig,
+        },
+    },
     limits::FOLLOWER_RESERVE_DIVISOR,
     transport::Refusal,
 };
 
-use super::{
-    Inner,
-    failover::Ballot,
-    rpc::{AppendResponse, RaftRequest, TransferError, VoteRequest, VoteResponse, shutting_down},
-    snapshot_receiver::{can_receive, receive_chunk},
-    types::TypeConfig,
-};
-
 /// Handles the request at the beginning of `body` and returns the encoded response.
-pub(super) async fn handle_rpc<S: StateMachine>(
+pub(in crate::group::raft) async fn handle_rpc<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     body: Bytes,
 ) -> Result<Bytes, Refusal> {
@@ -118,20 +121,19 @@ mod tests {
     use tokio::time::sleep;
     use trandb_engine::Shard;
 
+    use super::*;
     use crate::{
         codec::decode,
         group::{
             Group as _, LogPosition, RaftGroup, ReplicaId, ReplicaState, Settings, SnapshotPermits,
             raft::{
-                snapshot_receiver::tests::{GROUP, replica},
+                snapshots::snapshot_receiver::tests::{GROUP, replica},
                 types::VoteOf,
             },
         },
         ids::{Epoch, NodeId},
         transport::Request,
     };
-
-    use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn restarted_voter_respects_a_lease() {

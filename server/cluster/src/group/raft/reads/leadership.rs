@@ -5,14 +5,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use openraft::{Instant as _, ServerState, async_runtime::WatchReceiver as _};
 
 use crate::{
-    group::{ReadError, ReplicaId, StateMachine},
+    group::{
+        ReadError, ReplicaId, StateMachine,
+        raft::{
+            Inner, peer_address,
+            types::{StoredMembership, position},
+        },
+    },
     ids::{Epoch, NodeId},
     transport::Address,
-};
-
-use super::{
-    Inner, peer_address,
-    types::{StoredMembership, position},
 };
 
 /// The claim that a replica leads a term and has applied an entry of it. The claim holds as
@@ -82,7 +83,7 @@ impl Leadership {
 impl<S: StateMachine> Inner<S> {
     /// The leader, if it is known and is not this replica.
     #[allow(clippy::significant_drop_tightening)]
-    pub(super) fn other_leader(&self) -> Option<Address> {
+    pub(in crate::group::raft) fn other_leader(&self) -> Option<Address> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != self.id)?;
@@ -92,7 +93,7 @@ impl<S: StateMachine> Inner<S> {
 
     /// Returns this replica's claim. It covers only reads that arrived before this call.
     #[allow(clippy::significant_drop_tightening)]
-    pub(super) fn leadership(&self) -> Result<Leadership, ReadError> {
+    pub(in crate::group::raft) fn leadership(&self) -> Result<Leadership, ReadError> {
         // Read before the metrics, whose borrow blocks Raft.
         let applied = self.state_machine.with(|applied| applied.last_applied);
         let metrics = self.raft.metrics();

@@ -7,17 +7,18 @@
 //! openraft keeps this promise for a voter, also across a restart, with two exceptions:
 //!
 //! - A transfer of leadership releases all voters. The leader [gives up](Lease::give_up) its lease first.
-//! - A [fast failover](super::failover) turns openraft's promise off, and keeps the promise itself.
+//! - A [fast failover](crate::group::raft::elections::failover) turns openraft's promise off, and keeps the promise
+//!   itself.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
-use super::Settings;
+use crate::group::raft::Settings;
 
 /// The lease of a replica while it leads.
-pub(super) struct Lease {
+pub(in crate::group::raft) struct Lease {
     /// Zero without [`Settings::read_lease`].
     duration: Duration,
     /// The latest term in which this replica has begun a transfer of its leadership.
@@ -25,7 +26,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    pub(super) fn new(settings: &Settings) -> Self {
+    pub(in crate::group::raft) fn new(settings: &Settings) -> Self {
         let promise = settings.election_min;
         Self {
             duration: if settings.read_lease {
@@ -44,12 +45,12 @@ impl Lease {
     }
 
     /// Whether this replica has begun to transfer its leadership of `term`.
-    pub(super) fn is_given_up(&self, term: u64) -> bool {
+    pub(in crate::group::raft) fn is_given_up(&self, term: u64) -> bool {
         term <= self.given_up_term.load(Ordering::SeqCst)
     }
 
     /// Ends the lease for the rest of `term`.
-    pub(super) fn give_up(&self, term: u64) {
+    pub(in crate::group::raft) fn give_up(&self, term: u64) {
         self.given_up_term.fetch_max(term, Ordering::SeqCst);
     }
 }

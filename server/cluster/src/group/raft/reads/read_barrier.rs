@@ -13,17 +13,18 @@ use tokio::{
 };
 
 use crate::{
-    group::{ReadError, StateMachine},
+    group::{
+        ReadError, StateMachine,
+        raft::{Raft, peer_address},
+    },
     limits::{BARRIER_READS_MAX, BARRIER_TIMEOUT},
 };
 
-use super::{Raft, peer_address};
-
-pub(super) type BarrierWaiter = oneshot::Sender<Result<(), ReadError>>;
+pub(in crate::group::raft) type BarrierWaiter = oneshot::Sender<Result<(), ReadError>>;
 
 /// Returns a channel for waiting reads, and the task that serves them until all senders are
 /// dropped.
-pub(super) fn new_batcher<S: StateMachine>(
+pub(in crate::group::raft) fn new_batcher<S: StateMachine>(
     raft: Raft<S>,
 ) -> (mpsc::Sender<BarrierWaiter>, impl Future<Output = ()> + Send) {
     let (ask, mut asked) = mpsc::channel::<BarrierWaiter>(BARRIER_READS_MAX);

@@ -5,12 +5,17 @@ use std::time::Duration;
 use openraft::{Instant as _, LogIdOptionExt as _, ServerState, async_runtime::WatchReceiver as _};
 use tokio::time::Instant;
 
-use super::{
-    Inner, RaftGroup,
-    leader_contact::CommitReport,
-    types::{LogId, VoteOf, position},
+use crate::{
+    group::{
+        StateMachine,
+        raft::{
+            Inner, RaftGroup,
+            elections::leader_contact::CommitReport,
+            types::{LogId, VoteOf, position},
+        },
+    },
+    limits::LEADER_CONTACT_TIMEOUT,
 };
-use crate::{group::StateMachine, limits::LEADER_CONTACT_TIMEOUT};
 
 impl<S: StateMachine> RaftGroup<S> {
     /// Reads the applied state. Also returns the time since that state was last known to be current, if it has been since
@@ -39,7 +44,12 @@ impl<S: StateMachine> RaftGroup<S> {
 
 impl<S: StateMachine> Inner<S> {
     /// Records the last entry that `leader` had `committed` at the time `at`.
-    pub(super) fn record_commit(&self, leader: VoteOf, committed: Option<LogId>, at: Instant) {
+    pub(in crate::group::raft) fn record_commit(
+        &self,
+        leader: VoteOf,
+        committed: Option<LogId>,
+        at: Instant,
+    ) {
         // A new leader knows all commits of earlier terms only after a commit in its own term.
         if committed.is_some_and(|last| position(&last).term == leader.leader_id.term) {
             let applied = self.raft.metrics().borrow_watched().last_applied;
@@ -53,7 +63,7 @@ impl<S: StateMachine> Inner<S> {
     }
 
     /// If this replica leads, records when a majority has last acknowledged that, and returns the time since then.
-    pub(super) fn record_majority_contact(&self) -> Option<Duration> {
+    pub(in crate::group::raft) fn record_majority_contact(&self) -> Option<Duration> {
         let (vote, applied, silence) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();

@@ -26,7 +26,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The time at which this replica has begun to ask, if it has installed no snapshot since.
 #[derive(Default)]
-pub(super) struct OwnRequest(Mutex<Option<Instant>>);
+pub(in crate::group::raft) struct OwnRequest(Mutex<Option<Instant>>);
 
 impl OwnRequest {
     /// Begins the request, unless it has begun. Returns whether it is open.
@@ -39,7 +39,7 @@ impl OwnRequest {
         lock(&self.0).is_some_and(|since| since.elapsed() < REQUEST_LIFETIME)
     }
 
-    pub(super) fn reset(&self) {
+    pub(in crate::group::raft) fn reset(&self) {
         *lock(&self.0) = None;
     }
 }
@@ -47,14 +47,14 @@ impl OwnRequest {
 /// The latest replacement request that a leader has received. Followers repeat their requests, so storing one request
 /// is enough.
 #[derive(Default)]
-pub(super) struct FollowerRequest(Mutex<Option<(ReplicaId, Instant)>>);
+pub(in crate::group::raft) struct FollowerRequest(Mutex<Option<(ReplicaId, Instant)>>);
 
 impl FollowerRequest {
-    pub(super) fn record(&self, follower: ReplicaId) {
+    pub(in crate::group::raft) fn record(&self, follower: ReplicaId) {
         *lock(&self.0) = Some((follower, Instant::now()));
     }
 
-    pub(super) fn take(&self) -> Option<ReplicaId> {
+    pub(in crate::group::raft) fn take(&self) -> Option<ReplicaId> {
         let (follower, at) = lock(&self.0).take()?;
         (at.elapsed() < REQUEST_LIFETIME).then_some(follower)
     }

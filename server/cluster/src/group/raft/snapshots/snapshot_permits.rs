@@ -13,7 +13,7 @@ pub struct SnapshotPermits {
 }
 
 /// Blocks other snapshots in the same direction until it is dropped.
-pub(super) type SnapshotPermit = OwnedSemaphorePermit;
+pub(in crate::group::raft) type SnapshotPermit = OwnedSemaphorePermit;
 
 impl Default for SnapshotPermits {
     fn default() -> Self {

@@ -18,19 +18,21 @@ use tokio::{
 };
 use trandb_database::{ceiling::Pressure, task::run_blocking};
 
-use super::{
-    Inner,
-    disk::{
-        record::{Applied, ReplicaHeader},
-        store::SnapshotFile,
-    },
-    rpc::{ChunkHeader, ChunkResponse, Vote, shutting_down},
-    snapshot_permits::SnapshotPermit,
-    state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
-    types::{SnapshotMeta, TypeConfig, VoteOf, position},
-};
+use super::snapshot_permits::SnapshotPermit;
 use crate::{
-    group::{ReplicaId, StateMachine},
+    group::{
+        ReplicaId, StateMachine,
+        raft::{
+            Inner,
+            disk::{
+                record::{Applied, ReplicaHeader},
+                store::SnapshotFile,
+            },
+            messages::rpc::{ChunkHeader, ChunkResponse, Vote, shutting_down},
+            state::state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
+            types::{SnapshotMeta, TypeConfig, VoteOf, position},
+        },
+    },
     ids::Epoch,
     limits::SNAPSHOT_IDLE_TIMEOUT,
     transport::Refusal,
@@ -58,16 +60,16 @@ pub(super) enum Receipt {
 
 /// A snapshot that has arrived, and is not installed yet.
 pub(super) struct WholeSnapshot<S: StateMachine> {
-    pub(super) vote: VoteOf,
-    pub(super) meta: SnapshotMeta,
-    pub(super) received: ReceivedState<S>,
+    pub(in crate::group::raft) vote: VoteOf,
+    pub(in crate::group::raft) meta: SnapshotMeta,
+    pub(in crate::group::raft) received: ReceivedState<S>,
     /// Accounts for the memory of the state.
     _restorer: S::Restorer,
     _permit: SnapshotPermit,
 }
 
 /// A snapshot that is being received. A new snapshot replaces the current one.
-pub(super) struct IncomingSnapshot<S: StateMachine> {
+pub(in crate::group::raft) struct IncomingSnapshot<S: StateMachine> {
     to: Addressee,
     vote: VoteOf,
     meta: SnapshotMeta,
@@ -89,14 +91,14 @@ const FAILURE_KEPT: Duration = Duration::from_mins(2);
 
 /// The last failure of a replica to receive a snapshot, with its time.
 #[derive(Default)]
-pub(super) struct ReceiveFailure(Mutex<Option<(String, Instant)>>);
+pub(in crate::group::raft) struct ReceiveFailure(Mutex<Option<(String, Instant)>>);
 
 impl ReceiveFailure {
     fn last(&self) -> MutexGuard<'_, Option<(String, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn recent(&self) -> Option<String> {
+    pub(in crate::group::raft) fn recent(&self) -> Option<String> {
         let (error, at) = self.last().clone()?;
         (at.elapsed() < FAILURE_KEPT).then_some(error)
     }
@@ -168,13 +170,13 @@ impl<S: StateMachine> IncomingSnapshot<S> {
 }
 
 /// Whether the node can receive a snapshot of this group. It would replace the current one and reuse its permit.
-pub(super) async fn can_receive<S: StateMachine>(inner: &Inner<S>) -> bool {
+pub(in crate::group::raft) async fn can_receive<S: StateMachine>(inner: &Inner<S>) -> bool {
     let is_receiving = inner.incoming_snapshot.lock().await.is_some();
     is_receiving || inner.snapshot_permits.try_acquire_receive().is_some()
 }
 
 /// Receives a chunk for the replica itself, and installs the snapshot after the last one.
-pub(super) async fn receive_chunk<S: StateMachine>(
+pub(in crate::group::raft) async fn receive_chunk<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     header: ChunkHeader,
     chunk: Bytes,
@@ -324,7 +326,7 @@ async fn install_snapshot<S: StateMachine>(
 
 /// Drops snapshots that have stalled or whose senders have been deposed, until the replica stops.
 /// Their partial state takes memory, and their permit blocks other replicas.
-pub(super) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>) {
+pub(in crate::group::raft) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>) {
     while !inner.is_shut_down() {
         inner.snapshot_started.notified().await;
         loop {
@@ -343,25 +345,24 @@ pub(super) async fn drop_stalled_snapshots<S: StateMachine>(inner: Arc<Inner<S>>
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(in crate::group::raft) mod tests {
     use openraft::{EntryPayload, raft::AppendEntriesRequest};
     use trandb_common::{Key, Value};
     use trandb_engine::{Command, Condition, Shard};
 
+    use super::*;
     use crate::{
         codec::{decode, encode},
         group::{
             Group as _, LogPosition, RaftGroup, ReplicaId, Settings, SnapshotPermits,
             raft::{
-                rpc::{AppendRequest, RaftRequest},
+                messages::rpc::{AppendRequest, RaftRequest},
                 types::{EntryOf, log_id},
             },
         },
         ids::{Epoch, GroupId, NodeId},
         transport::{Offline, Request},
     };
-
-    use super::*;
 
     pub(in crate::group::raft) const GROUP: GroupId = GroupId(1);
 

@@ -15,7 +15,7 @@
 //! harmless: the replica accepts entries up to its commit index as matching (openraft's
 //! `has_log_id`), and an installed snapshot is committed.
 //!
-//! Only those entries must still exist. The log is therefore [pinned](super::log::LogPin) from the
+//! Only those entries must still exist. The log is therefore [pinned](crate::group::raft::state::log::LogPin) from the
 //! recorded position until it grows too long. Then the replica needs another snapshot anyway, and
 //! this one is cancelled.
 //!
@@ -31,16 +31,20 @@ use openraft::{
 use tokio::time::sleep;
 use trandb_database::task::{self, run_blocking};
 
-use super::{
-    replica_client::{ReplicaClient, rpc_error},
-    rpc::{ChunkHeader, ChunkResponse, RaftRequest, Vote},
-    snapshot_permits::SnapshotPermit,
-    state_machine_store::StateMachineStore,
-    types::{LogId, TypeConfig, VoteOf},
-};
+use super::snapshot_permits::SnapshotPermit;
 use crate::{
     codec::decode,
-    group::StateMachine,
+    group::{
+        StateMachine,
+        raft::{
+            messages::{
+                replica_client::{ReplicaClient, rpc_error},
+                rpc::{ChunkHeader, ChunkResponse, RaftRequest, Vote},
+            },
+            state::state_machine_store::StateMachineStore,
+            types::{LogId, TypeConfig, VoteOf},
+        },
+    },
     limits::{SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_OFFER_TIMEOUT},
     transport::Transport,
 };
@@ -52,7 +56,7 @@ type SendResult<S> = Result<SnapshotResponse<TypeConfig<S>>, RPCError<TypeConfig
 
 impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
     /// Sends the current state. `known` is its log position as openraft knows it.
-    pub(super) async fn send_snapshot(
+    pub(in crate::group::raft) async fn send_snapshot(
         &mut self,
         vote: VoteOf,
         known: Option<LogId>,
@@ -171,24 +175,22 @@ mod tests {
     };
     use tokio::time::{Instant, timeout};
 
+    use super::*;
     use crate::{
         codec::{decode_prefix, encode},
         group::{
             LogPosition, ReplicaId, Settings,
             raft::{
-                lease::Lease,
-                log::Log,
-                replica_client::LocalReplica,
-                snapshot_permits::SnapshotPermits,
-                state_machine_store::StateMachineStore,
+                messages::replica_client::LocalReplica,
+                reads::lease::Lease,
+                snapshots::snapshot_permits::SnapshotPermits,
+                state::{log::Log, state_machine_store::StateMachineStore},
                 types::{EntryOf, Proposal, log_id},
             },
         },
         ids::{Epoch, GroupId, NodeId},
         transport::{Address, Request, TransportError},
     };
-
-    use super::*;
 
     const CHUNKS: usize = 3;
 

@@ -4,12 +4,15 @@ use trandb_database::task::run_blocking;
 use trandb_engine::Limit;
 use trandb_storage::SnapshotError;
 
-use super::{Inner, snapshot_sender::EndSnapshotOnDrop, state_machine_store::snapshot_meta};
-use crate::group::StateMachine;
+use super::snapshot_sender::EndSnapshotOnDrop;
+use crate::group::{
+    StateMachine,
+    raft::{Inner, state::state_machine_store::snapshot_meta},
+};
 
 impl<S: StateMachine> Inner<S> {
     /// Returns `false` if the replica has no disk, is receiving a snapshot, or shuts down meanwhile.
-    pub(super) async fn write_snapshot(&self) -> Result<bool, SnapshotError> {
+    pub(in crate::group::raft) async fn write_snapshot(&self) -> Result<bool, SnapshotError> {
         let Some(store) = self.log.store() else {
             return Ok(false);
         };

@@ -11,14 +11,18 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::{
-    Inner, RaftGroup, ReplicaState, Settings,
-    rpc::{AppendResponse, ChunkResponse, RaftRequest, Vote, shutting_down, split_target},
-    snapshot_receiver::{self, Addressee, Receipt, WholeSnapshot},
-};
+use super::snapshot_receiver::{self, Addressee, Receipt, WholeSnapshot};
 use crate::{
     codec::{decode_prefix, encode},
-    group::{Group as _, ReplicaId, StateMachine},
+    group::{
+        Group as _, ReplicaId, StateMachine,
+        raft::{
+            Inner, RaftGroup, ReplicaState, Settings,
+            messages::rpc::{
+                AppendResponse, ChunkResponse, RaftRequest, Vote, shutting_down, split_target,
+            },
+        },
+    },
     ids::Epoch,
     transport::{Refusal, Request},
 };

@@ -1,4 +1,5 @@
-//! Log entries and memberships as they are [sent](super::rpc) and [stored](super::disk::record).
+//! Log entries and memberships as they are [sent](crate::group::raft::messages::rpc) and
+//! [stored](crate::group::raft::disk::record).
 //!
 //! The order of all variants and fields is part of both formats.
 
@@ -7,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
-use super::types::{EntryOf, Proposal, log_id, position};
 use crate::{
     codec::InvalidRecord,
-    group::{LogPosition, ReplicaId, StateMachine},
+    group::{
+        LogPosition, ReplicaId, StateMachine,
+        raft::types::{EntryOf, Proposal, log_id, position},
+    },
 };
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +30,9 @@ enum Payload<C> {
 }
 
 /// Converts an entry of a log to a stored one.
-pub(super) fn store_entry<S: StateMachine>(entry: &EntryOf<S>) -> Entry<S::Command> {
+pub(in crate::group::raft) fn store_entry<S: StateMachine>(
+    entry: &EntryOf<S>,
+) -> Entry<S::Command> {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
         EntryPayload::Normal(proposal) => Payload::Command(proposal.clone()),
@@ -40,7 +45,7 @@ pub(super) fn store_entry<S: StateMachine>(entry: &EntryOf<S>) -> Entry<S::Comma
 }
 
 /// Converts a stored entry to that of a log.
-pub(super) fn load_entry<S: StateMachine>(
+pub(in crate::group::raft) fn load_entry<S: StateMachine>(
     entry: Entry<S::Command>,
 ) -> Result<EntryOf<S>, InvalidRecord> {
     let payload = match entry.payload {
@@ -55,7 +60,7 @@ pub(super) fn load_entry<S: StateMachine>(
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Membership {
+pub(in crate::group::raft) struct Membership {
     /// One set, or two during a change.
     voters: Vec<BTreeSet<ReplicaId>>,
     /// The peer addresses of voters and learners.
@@ -63,7 +68,9 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    pub(super) fn new(membership: &openraft::Membership<ReplicaId, String>) -> Self {
+    pub(in crate::group::raft) fn new(
+        membership: &openraft::Membership<ReplicaId, String>,
+    ) -> Self {
         let members = membership.nodes().map(|(id, addr)| (*id, addr.clone()));
         Self {
             voters: membership.get_joint_config().clone(),
@@ -71,7 +78,9 @@ impl Membership {
         }
     }
 
-    pub(super) fn load(self) -> Result<openraft::Membership<ReplicaId, String>, InvalidRecord> {
+    pub(in crate::group::raft) fn load(
+        self,
+    ) -> Result<openraft::Membership<ReplicaId, String>, InvalidRecord> {
         openraft::Membership::new(self.voters, self.members).map_err(|_| InvalidRecord::Malformed)
     }
 }

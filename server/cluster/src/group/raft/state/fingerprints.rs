@@ -7,7 +7,7 @@ const LEVELS: usize = 32;
 /// For each level n, the last applied index that is a multiple of 4^n, with the fingerprint at that
 /// index. Two replicas that are up to 4^n entries apart usually share the one of level n.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FingerprintHistory([Option<(u64, u64)>; LEVELS]);
+pub(in crate::group::raft) struct FingerprintHistory([Option<(u64, u64)>; LEVELS]);
 
 impl Default for FingerprintHistory {
     fn default() -> Self {
@@ -17,7 +17,7 @@ impl Default for FingerprintHistory {
 
 impl FingerprintHistory {
     /// Records the fingerprint of the state after the entry at `index`.
-    pub(super) fn record(&mut self, index: u64, fingerprint: u64) {
+    pub(in crate::group::raft) fn record(&mut self, index: u64, fingerprint: u64) {
         let mut step = 1;
         for level in &mut self.0 {
             if !index.is_multiple_of(step) {
@@ -29,7 +29,7 @@ impl FingerprintHistory {
     }
 
     /// The recorded indexes with their fingerprints, without duplicates.
-    pub(super) fn entries(&self) -> Vec<(u64, u64)> {
+    pub(in crate::group::raft) fn entries(&self) -> Vec<(u64, u64)> {
         let mut all: Vec<_> = self.0.iter().flatten().copied().collect();
         all.dedup();
         all

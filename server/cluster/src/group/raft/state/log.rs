@@ -1,6 +1,6 @@
 //! The log of a replica, kept in memory as commands.
 //!
-//! With a data directory each change is also written to [disk](super::disk), under the log's lock.
+//! With a data directory each change is also written to [disk](crate::group::raft::disk), under the log's lock.
 //!
 //! The log is compacted when it has grown large. A [`LogPin`] keeps the entries that a responsive
 //! replica still needs, or that must follow a snapshot on its way. Without them the replica would
@@ -34,20 +34,21 @@ use trandb_database::ceiling::{Ceiling, LogShare};
 use trandb_engine::Limit;
 use trandb_storage::Position;
 
+use super::entry_format::store_entry;
 use crate::{
-    group::{LogPosition, ReplicaId, StateMachine},
-    limits::{LOG_COMPACT_AT_BYTES, LOG_RETAIN_BYTES},
-};
-
-use super::{
-    disk::{
-        log_writer::{Durability, LogWriter},
-        record::{Applied, Record, ReplicaHeader},
-        store::GroupStore,
+    group::{
+        LogPosition, ReplicaId, StateMachine,
+        raft::{
+            disk::{
+                log_writer::{Durability, LogWriter},
+                record::{Applied, Record, ReplicaHeader},
+                store::GroupStore,
+            },
+            types::{EntryOf, LogId, SnapshotMeta, TypeConfig, VoteOf, position},
+            writes::urgency::Urgency,
+        },
     },
-    entry_format::store_entry,
-    types::{EntryOf, LogId, SnapshotMeta, TypeConfig, VoteOf, position},
-    urgency::Urgency,
+    limits::{LOG_COMPACT_AT_BYTES, LOG_RETAIN_BYTES},
 };
 
 /// Size of an entry without a command.
@@ -57,7 +58,7 @@ const EMPTY_ENTRY_BYTES: usize = 128;
 const COMPACTION_BYTES_MAX: usize = LOG_COMPACT_AT_BYTES - LOG_RETAIN_BYTES;
 
 /// The log of a replica. Clones share the same log.
-pub(super) struct Log<S: StateMachine>(Arc<Shared<S>>);
+pub(in crate::group::raft) struct Log<S: StateMachine>(Arc<Shared<S>>);
 
 struct Shared<S: StateMachine> {
     inner: Mutex<Inner<S>>,
@@ -107,7 +108,7 @@ fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
     }
 }
 
-pub(super) fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
+pub(in crate::group::raft) fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
     match &entry.payload {
         EntryPayload::Normal(proposal) => S::needs_sync(&proposal.0),
         _ => true,
@@ -162,7 +163,7 @@ impl<S: StateMachine> Inner<S> {
 impl<S: StateMachine> Log<S> {
     /// Like [`under`](Self::under), without a ceiling.
     #[cfg(test)]
-    pub(super) fn new(compact_at_bytes: usize, pinned_bytes_max: usize) -> Self {
+    pub(in crate::group::raft) fn new(compact_at_bytes: usize, pinned_bytes_max: usize) -> Self {
         Self::under(Arc::default(), compact_at_bytes, pinned_bytes_max)
     }
 
@@ -198,23 +199,23 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// The memory ceiling of the node.
-    pub(super) fn ceiling(&self) -> &Arc<Ceiling> {
+    pub(in crate::group::raft) fn ceiling(&self) -> &Arc<Ceiling> {
         self.0.share.ceiling()
     }
 
     /// The size from which the log should be compacted, in bytes.
-    pub(super) fn compact_at_bytes(&self) -> usize {
+    pub(in crate::group::raft) fn compact_at_bytes(&self) -> usize {
         self.0.compact_at_bytes.min(self.0.share.usual_bytes())
     }
 
     /// The part of `wanted` bytes that a compaction may retain.
-    pub(super) fn retained_bytes(&self, wanted: usize) -> usize {
+    pub(in crate::group::raft) fn retained_bytes(&self, wanted: usize) -> usize {
         let share = self.0.share.usual_bytes();
         wanted.min(share - COMPACTION_BYTES_MAX.min(share / 2))
     }
 
     /// Signals a compaction if the log has outgrown its share.
-    pub(super) fn check_size(&self) {
+    pub(in crate::group::raft) fn check_size(&self) {
         self.note_size(self.lock().bytes);
     }
 
@@ -225,24 +226,24 @@ impl<S: StateMachine> Log<S> {
         }
     }
 
-    pub(super) fn urgency(&self) -> &Arc<Urgency> {
+    pub(in crate::group::raft) fn urgency(&self) -> &Arc<Urgency> {
         &self.0.urgency
     }
 
     /// Records that another replica is about to learn of this commit.
-    pub(super) fn announce(&self, committed: Option<LogId>) {
+    pub(in crate::group::raft) fn announce(&self, committed: Option<LogId>) {
         self.0
             .announced
             .fetch_max(committed.next_index(), Ordering::SeqCst);
     }
 
     /// The number of entries that were [announced](Self::announce).
-    pub(super) fn announced(&self) -> u64 {
+    pub(in crate::group::raft) fn announced(&self) -> u64 {
         self.0.announced.load(Ordering::SeqCst)
     }
 
     /// Returns an empty log that continues after this one, and the entries of this one.
-    pub(super) fn take_over(&self) -> (Self, Vec<EntryOf<S>>) {
+    pub(in crate::group::raft) fn take_over(&self) -> (Self, Vec<EntryOf<S>>) {
         let log = Self::under(
             Arc::clone(self.ceiling()),
             self.0.compact_at_bytes,
@@ -256,17 +257,17 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Writes all further changes to `store`, whose records have led to this log.
-    pub(super) fn attach(&self, store: Arc<GroupStore>) {
+    pub(in crate::group::raft) fn attach(&self, store: Arc<GroupStore>) {
         self.0.writer.get_or_init(|| LogWriter::spawn(store));
     }
 
     /// The stream on disk, if there is one.
-    pub(super) fn store(&self) -> Option<&Arc<GroupStore>> {
+    pub(in crate::group::raft) fn store(&self) -> Option<&Arc<GroupStore>> {
         Some(&self.0.writer.get()?.store)
     }
 
     /// The time that the recent entry at `index` took to reach the disk.
-    pub(super) fn write_time(&self, index: u64) -> Option<Range<Instant>> {
+    pub(in crate::group::raft) fn write_time(&self, index: u64) -> Option<Range<Instant>> {
         self.0.writer.get()?.times.get(index)
     }
 
@@ -278,7 +279,7 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Returns the end of the journal, and the log at that position without the entries in the snapshot `meta`.
-    pub(super) fn snapshot_header(
+    pub(in crate::group::raft) fn snapshot_header(
         &self,
         store: &GroupStore,
         meta: &SnapshotMeta,
@@ -296,34 +297,34 @@ impl<S: StateMachine> Log<S> {
         (store.journal().end(), header)
     }
 
-    pub(super) fn replay_vote(&self, vote: VoteOf) {
+    pub(in crate::group::raft) fn replay_vote(&self, vote: VoteOf) {
         self.lock().vote = Some(vote);
     }
 
-    pub(super) fn replay_entry(&self, entry: EntryOf<S>) -> io::Result<()> {
+    pub(in crate::group::raft) fn replay_entry(&self, entry: EntryOf<S>) -> io::Result<()> {
         self.lock().push(entry)
     }
 
-    /// Whether the replica [abstains](super::disk) from elections.
-    pub(super) fn abstains(&self) -> bool {
+    /// Whether the replica [abstains](crate::group::raft::disk) from elections.
+    pub(in crate::group::raft) fn abstains(&self) -> bool {
         self.lock().abstains
     }
 
-    pub(super) fn set_abstains(&self, abstains: bool) {
+    pub(in crate::group::raft) fn set_abstains(&self, abstains: bool) {
         let mut inner = self.lock();
         inner.abstains = abstains;
         self.record(&Record::Abstain(abstains));
     }
 
     /// The entries from index `from` up to, but without, index `to`.
-    pub(super) fn entries(&self, from: u64, to: u64) -> Vec<EntryOf<S>> {
+    pub(in crate::group::raft) fn entries(&self, from: u64, to: u64) -> Vec<EntryOf<S>> {
         let inner = self.lock();
         let (from, to) = (inner.count_before(from), inner.count_before(to));
         inner.entries.range(from..to.max(from)).cloned().collect()
     }
 
     /// Drops the entries from `index` on.
-    pub(super) fn truncate_from(&self, index: u64) {
+    pub(in crate::group::raft) fn truncate_from(&self, index: u64) {
         let mut inner = self.lock();
         let kept = inner.count_before(index);
         let dropped = inner.entries.split_off(kept);
@@ -332,7 +333,7 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Drops the entries up to `last` from memory. On disk a snapshot file replaces them later.
-    pub(super) fn purge_through(&self, last: LogId) {
+    pub(in crate::group::raft) fn purge_through(&self, last: LogId) {
         let mut inner = self.lock();
         let dropped = inner.count_before(last.index() + 1);
         let dropped = inner.entries.drain(..dropped).collect();
@@ -348,7 +349,7 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// The position of the last entry, even if it was purged.
-    pub(super) fn last_position(&self) -> Option<LogPosition> {
+    pub(in crate::group::raft) fn last_position(&self) -> Option<LogPosition> {
         self.lock().last_id().as_ref().map(position)
     }
 
@@ -359,13 +360,13 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// The candidate and the term of the latest vote.
-    pub(super) fn last_vote(&self) -> Option<(ReplicaId, u64)> {
+    pub(in crate::group::raft) fn last_vote(&self) -> Option<(ReplicaId, u64)> {
         let candidate = self.lock().vote?.leader_id;
         Some((candidate.voted_for, candidate.term))
     }
 
     /// Whether the log contains this entry, received from the leader with this vote.
-    pub(super) fn has_entry_from(&self, leader: &VoteOf, entry: &LogId) -> bool {
+    pub(in crate::group::raft) fn has_entry_from(&self, leader: &VoteOf, entry: &LogId) -> bool {
         let inner = self.lock();
         let place = inner.count_before(entry.index());
         let found = inner.entries.get(place).map(RaftEntry::log_id);
@@ -373,39 +374,39 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// The term of the latest vote or known leader.
-    pub(super) fn term(&self) -> u64 {
+    pub(in crate::group::raft) fn term(&self) -> u64 {
         self.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
     /// Whether the entry `last` is known to be committed.
-    pub(super) fn has_committed(&self, last: Option<LogId>) -> bool {
+    pub(in crate::group::raft) fn has_committed(&self, last: Option<LogId>) -> bool {
         self.lock().committed >= last
     }
 
     /// Whether the entry at `index` is purged.
-    pub(super) fn is_purged(&self, index: u64) -> bool {
+    pub(in crate::group::raft) fn is_purged(&self, index: u64) -> bool {
         index < self.lock().first_index()
     }
 
     /// The size of all entries.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::group::raft) fn bytes(&self) -> usize {
         self.lock().bytes
     }
 
     /// The size of the stored entries from `index` on.
-    pub(super) fn bytes_from(&self, index: u64) -> usize {
+    pub(in crate::group::raft) fn bytes_from(&self, index: u64) -> usize {
         let inner = self.lock();
         let entries = inner.entries.iter().skip(inner.count_before(index));
         entries.map(entry_bytes::<S>).sum()
     }
 
     /// Waits until the log has grown large enough for a compaction.
-    pub(super) async fn wait_compaction_due(&self) {
+    pub(in crate::group::raft) async fn wait_compaction_due(&self) {
         self.0.compaction_due.notified().await;
     }
 
     /// Ends a [`wait_compaction_due`](Self::wait_compaction_due).
-    pub(super) fn wake_compaction(&self) {
+    pub(in crate::group::raft) fn wake_compaction(&self) {
         self.0.compaction_due.notify_one();
     }
 
@@ -414,7 +415,12 @@ impl<S: StateMachine> Log<S> {
     ///
     /// Keeps entries after `applied`. Keeps [pinned](LogPin) entries as long as the log exceeds its
     /// limit by at most `extra` bytes.
-    pub(super) fn plan_purge(&self, bytes: usize, applied: u64, extra: usize) -> Option<u64> {
+    pub(in crate::group::raft) fn plan_purge(
+        &self,
+        bytes: usize,
+        applied: u64,
+        extra: usize,
+    ) -> Option<u64> {
         let mut inner = self.lock();
         let pinned = inner.pins.first().map(|(from, _)| *from);
         let pinned_max = self.0.pinned_bytes_max.saturating_add(extra);
@@ -439,7 +445,7 @@ impl<S: StateMachine> Log<S> {
 
     /// Waits until the entry at `index` is purged or about to be. A replica that still needs it
     /// must get a snapshot.
-    pub(super) async fn wait_purge_past(&self, index: u64) {
+    pub(in crate::group::raft) async fn wait_purge_past(&self, index: u64) {
         loop {
             let planned = self.0.purge_planned.notified();
             if index < self.lock().first_retained() {
@@ -450,7 +456,11 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Waits until the entry at `index` is purged or about to be, and openraft has postponed a purge for `patience`.
-    pub(super) async fn wait_postponed_purge(&self, index: u64, patience: std::time::Duration) {
+    pub(in crate::group::raft) async fn wait_postponed_purge(
+        &self,
+        index: u64,
+        patience: std::time::Duration,
+    ) {
         loop {
             let planned = self.0.purge_planned.notified();
             let end = self.lock().first_retained();
@@ -466,7 +476,7 @@ impl<S: StateMachine> Log<S> {
 
     /// Pins the log from the entry at `index`. Returns `None` if that entry is purged or about to
     /// be.
-    pub(super) fn pin(&self, index: u64) -> Option<LogPin<S>> {
+    pub(in crate::group::raft) fn pin(&self, index: u64) -> Option<LogPin<S>> {
         let mut inner = self.lock();
         if index < inner.first_retained() {
             return None;
@@ -482,7 +492,7 @@ impl<S: StateMachine> Log<S> {
 
 /// Keeps entries in the log for a replica that still needs them, until the pin is dropped or the
 /// log is too long.
-pub(super) struct LogPin<S: StateMachine> {
+pub(in crate::group::raft) struct LogPin<S: StateMachine> {
     log: Log<S>,
     key: (u64, u64),
 }

@@ -4,27 +4,26 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use openraft::{EntryPayload, LogIdOptionExt as _};
 
+use super::{entry_format::store_entry, log::Log, state_machine_store::StateMachineStore};
 use crate::{
-    group::{LogPosition, ReplicaId, Restart, StateLifecycle, StateMachine},
+    group::{
+        LogPosition, ReplicaId, Restart, StateLifecycle, StateMachine,
+        raft::{
+            disk::{record::Record, store::GroupStore},
+            settings::Settings,
+            types::{EntryOf, SnapshotMeta, VoteOf, log_id},
+        },
+    },
     ids::{Epoch, GroupId, NodeId},
-};
-
-use super::{
-    disk::{record::Record, store::GroupStore},
-    entry_format::store_entry,
-    log::Log,
-    settings::Settings,
-    state_machine_store::StateMachineStore,
-    types::{EntryOf, SnapshotMeta, VoteOf, log_id},
 };
 
 /// The log and the state from which a replica starts.
 pub struct ReplicaState<S: StateMachine> {
-    pub(super) group: GroupId,
-    pub(super) epoch: Epoch,
-    pub(super) id: ReplicaId,
-    pub(super) log: Log<S>,
-    pub(super) machine: StateMachineStore<S>,
+    pub(in crate::group::raft) group: GroupId,
+    pub(in crate::group::raft) epoch: Epoch,
+    pub(in crate::group::raft) id: ReplicaId,
+    pub(in crate::group::raft) log: Log<S>,
+    pub(in crate::group::raft) machine: StateMachineStore<S>,
 }
 
 impl<S: StateMachine> ReplicaState<S> {
@@ -44,7 +43,11 @@ impl<S: StateMachine> ReplicaState<S> {
     }
 
     /// Lets the empty log of a new replica continue after the snapshot that its state comes from.
-    pub(super) fn continue_from(&self, snapshot: &SnapshotMeta, vote: Option<VoteOf>) {
+    pub(in crate::group::raft) fn continue_from(
+        &self,
+        snapshot: &SnapshotMeta,
+        vote: Option<VoteOf>,
+    ) {
         self.machine.set_applied(snapshot);
         if let Some(last) = snapshot.last_log_id {
             self.log.purge_through(last);
@@ -114,7 +117,7 @@ impl<S: StateMachine> ReplicaState<S> {
 
     /// Continues this replica as the sole voter of a new epoch, at the peer address `addr`. A `newer` state replaces
     /// its own.
-    pub(super) fn take_over(
+    pub(in crate::group::raft) fn take_over(
         &self,
         restart: Restart,
         addr: String,

@@ -24,38 +24,43 @@ use openraft::{
 use trandb_database::task::run_blocking;
 use trandb_engine::Limit;
 
-use super::{
-    disk::store::{SnapshotFile, SnapshotName},
-    fingerprints::FingerprintHistory,
-    types::{EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig},
+use super::fingerprints::FingerprintHistory;
+use crate::group::{
+    ReplicaId, StateMachine,
+    raft::{
+        disk::store::{SnapshotFile, SnapshotName},
+        types::{
+            EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig,
+        },
+    },
 };
-use crate::group::{ReplicaId, StateMachine};
 
 /// A snapshot with its state, or with its metadata alone.
-pub(super) type Snapshot<S> = openraft::Snapshot<LeaderTerm, Membership, Option<ReceivedState<S>>>;
+pub(in crate::group::raft) type Snapshot<S> =
+    openraft::Snapshot<LeaderTerm, Membership, Option<ReceivedState<S>>>;
 
 /// A state that the leader has sent. Its parts are boxed, since each of openraft's commands has room for it.
-pub(super) struct ReceivedState<S> {
-    pub(super) state: Box<S>,
+pub(in crate::group::raft) struct ReceivedState<S> {
+    pub(in crate::group::raft) state: Box<S>,
     /// Its copy on disk, which becomes valid when the state is installed.
-    pub(super) file: Option<Box<SnapshotFile>>,
+    pub(in crate::group::raft) file: Option<Box<SnapshotFile>>,
     /// Whether the state is [hollow](StateMachine::skim_if_short_of_memory). Only the file has all of it then.
-    pub(super) is_hollow: bool,
+    pub(in crate::group::raft) is_hollow: bool,
 }
 
 /// The state with its position in the log.
-pub(super) struct AppliedState<S> {
+pub(in crate::group::raft) struct AppliedState<S> {
     /// Incremented when the current owner stops or another replica takes over the state. Updates of
     /// earlier owners are rejected.
     generation: u32,
-    pub(super) last_applied: Option<LogId>,
-    pub(super) membership: StoredMembership,
-    pub(super) fingerprints: FingerprintHistory,
-    pub(super) state: S,
+    pub(in crate::group::raft) last_applied: Option<LogId>,
+    pub(in crate::group::raft) membership: StoredMembership,
+    pub(in crate::group::raft) fingerprints: FingerprintHistory,
+    pub(in crate::group::raft) state: S,
     /// Whether `state` is only a placeholder while the real state is being restored. A placeholder has no log position.
-    pub(super) is_hollow: bool,
+    pub(in crate::group::raft) is_hollow: bool,
     /// The number of snapshots that have replaced the state since the start.
-    pub(super) installed_snapshots: usize,
+    pub(in crate::group::raft) installed_snapshots: usize,
 }
 
 impl<S: StateMachine> AppliedState<S> {
@@ -77,7 +82,7 @@ impl<S: StateMachine> AppliedState<S> {
 }
 
 /// The applied state. Clones share the same state.
-pub(super) struct StateMachineStore<S> {
+pub(in crate::group::raft) struct StateMachineStore<S> {
     applied: Arc<RwLock<AppliedState<S>>>,
     /// The generation in which this replica owns the state.
     generation: u32,
@@ -93,7 +98,7 @@ impl<S> Clone for StateMachineStore<S> {
 }
 
 impl<S: StateMachine> StateMachineStore<S> {
-    pub(super) fn new(state: S) -> Self {
+    pub(in crate::group::raft) fn new(state: S) -> Self {
         let applied = AppliedState {
             generation: 0,
             last_applied: None,
@@ -111,7 +116,7 @@ impl<S: StateMachine> StateMachineStore<S> {
 
     /// Takes over the state for a replica that is the only member of its group. Applies the rest of
     /// the `log` and then `change`.
-    pub(super) fn take_over(
+    pub(in crate::group::raft) fn take_over(
         &self,
         log: &[EntryOf<S>],
         (me, addr): (ReplicaId, String),
@@ -143,7 +148,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Applies committed entries that were read from disk.
-    pub(super) fn replay(&self, entries: &[EntryOf<S>]) {
+    pub(in crate::group::raft) fn replay(&self, entries: &[EntryOf<S>]) {
         let mut applied = self.write();
         for entry in entries {
             let _ = applied.apply(entry);
@@ -151,7 +156,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Reads the state. No entry is applied meanwhile.
-    pub(super) fn with<R>(&self, read: impl FnOnce(&AppliedState<S>) -> R) -> R {
+    pub(in crate::group::raft) fn with<R>(&self, read: impl FnOnce(&AppliedState<S>) -> R) -> R {
         // If applying an entry panics, openraft stops the replica, and no read passes the barrier
         // any more.
         read(&self.applied.read().unwrap_or_else(PoisonError::into_inner))
@@ -162,7 +167,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Updates the state, unless this replica has stopped or another one has taken over the state.
-    pub(super) fn update<R>(
+    pub(in crate::group::raft) fn update<R>(
         &self,
         change: impl FnOnce(&mut AppliedState<S>) -> R,
     ) -> Result<R, io::Error> {
@@ -179,7 +184,9 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Begins a snapshot of the current state and returns it with its metadata.
-    pub(super) fn begin_snapshot(&self) -> Result<(SnapshotMeta, S::Snapshot), io::Error> {
+    pub(in crate::group::raft) fn begin_snapshot(
+        &self,
+    ) -> Result<(SnapshotMeta, S::Snapshot), io::Error> {
         let begun = self.update(|applied| {
             (!applied.is_hollow).then(|| (snapshot_meta(applied), applied.state.begin_snapshot()))
         });
@@ -208,14 +215,18 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Replaces the state by a `hollow` one, and then uses its memory to read the state in a `file`.
-    pub(super) async fn restore_instead(&self, hollow: S, file: SnapshotName) -> io::Result<S> {
+    pub(in crate::group::raft) async fn restore_instead(
+        &self,
+        hollow: S,
+        file: SnapshotName,
+    ) -> io::Result<S> {
         self.replace_state(hollow, None).await?;
         let restorer = self.with(|applied| applied.state.begin_restore());
         run_blocking(move || file.restore(restorer)).await
     }
 
     /// Rejects all further updates by this replica, including those in progress.
-    pub(super) fn detach(&self) {
+    pub(in crate::group::raft) fn detach(&self) {
         let _ = self.update(|applied| {
             applied.state.end_snapshot();
             applied.generation += 1;
@@ -223,13 +234,13 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Ends the latest snapshot.
-    pub(super) fn end_snapshot(&self) {
+    pub(in crate::group::raft) fn end_snapshot(&self) {
         // After a takeover this fails, which protects a snapshot that the new owner may have begun.
         let _ = self.update(|applied| applied.state.end_snapshot());
     }
 }
 
-pub(super) fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
+pub(in crate::group::raft) fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: applied.last_applied,
         last_membership: applied.membership.clone(),
@@ -237,7 +248,7 @@ pub(super) fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
 }
 
 /// Builds snapshots that have a log position but no state.
-pub(super) struct MetadataSnapshotBuilder<S: StateMachine>(StateMachineStore<S>);
+pub(in crate::group::raft) struct MetadataSnapshotBuilder<S: StateMachine>(StateMachineStore<S>);
 
 impl<S: StateMachine> RaftSnapshotBuilder<TypeConfig<S>> for MetadataSnapshotBuilder<S> {
     type SnapshotData = Option<ReceivedState<S>>;

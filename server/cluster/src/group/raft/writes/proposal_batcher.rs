@@ -19,12 +19,14 @@ use tokio::{
 use trandb_database::task;
 use trandb_engine::Limit;
 
-use super::{
-    Raft,
-    types::{Proposal, TypeConfig},
-    urgency::Urgency,
+use super::urgency::Urgency;
+use crate::group::{
+    StateMachine,
+    raft::{
+        Raft,
+        types::{Proposal, TypeConfig},
+    },
 };
-use crate::group::StateMachine;
 
 /// The longest wait for the batch in flight. A deposed leader may never learn its result, and must still
 /// redirect later proposals.
@@ -40,7 +42,9 @@ type Queued<S> = (Proposal<<S as StateMachine>::Command>, Responder<S>);
 type Results<S> = BoxStream<'static, Result<WriteResult<TypeConfig<S>>, Fatal<TypeConfig<S>>>>;
 
 /// The destination of the batches: [`Raft`], or a test's double of it.
-pub(super) trait BatchWriter<S: StateMachine>: Send + Sync + 'static {
+pub(in crate::group::raft) trait BatchWriter<S: StateMachine>:
+    Send + Sync + 'static
+{
     /// Proposes a batch. Fails if the replica has stopped.
     fn write_batch(
         &self,
@@ -58,18 +62,18 @@ impl<S: StateMachine> BatchWriter<S> for Raft<S> {
 }
 
 /// The queue of a replica's proposals.
-pub(super) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
+pub(in crate::group::raft) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
 
 impl<S: StateMachine> ProposalBatcher<S> {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
-    pub(super) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
+    pub(in crate::group::raft) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
         let (sender, queue) = mpsc::channel(Limit::Proposals.get());
         task::spawn(run::<S>(raft, queue, urgency));
         Self(sender)
     }
 
     /// Proposes a command with the next batch. Returns `None` if the replica has stopped.
-    pub(super) async fn write(
+    pub(in crate::group::raft) async fn write(
         &self,
         proposal: Proposal<S::Command>,
     ) -> Option<WriteResult<TypeConfig<S>>> {
@@ -148,8 +152,8 @@ mod tests {
     };
     use trandb_engine::{AttemptId, Command, Decision, Finalize, LogTime, Shard};
 
-    use super::{super::types::log_id, *};
-    use crate::group::LogPosition;
+    use super::*;
+    use crate::group::{LogPosition, raft::types::log_id};
 
     /// The time of a batch, and the numbers of its proposals.
     type Batch = (Instant, Vec<u64>);

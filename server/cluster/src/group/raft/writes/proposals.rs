@@ -10,14 +10,15 @@ use tokio::time::{Instant, timeout_at};
 use trandb_trace::Stage;
 
 use crate::{
-    group::{ProposeError, StateMachine},
+    group::{
+        ProposeError, StateMachine,
+        raft::{Inner, leader_address, types::Proposal},
+    },
     limits::{COMMAND_BYTES_MAX, PENDING_PROPOSAL_BYTES_MAX},
 };
 
-use super::{Inner, leader_address, types::Proposal};
-
 impl<S: StateMachine> Inner<S> {
-    pub(super) async fn propose(
+    pub(in crate::group::raft) async fn propose(
         &self,
         command: S::Command,
         deadline: Instant,

@@ -15,11 +15,11 @@ use tokio::{
 };
 
 /// The time for which a leader hurries.
-pub(super) const HURRY_FOR: Duration = Duration::from_millis(250);
+pub(in crate::group::raft) const HURRY_FOR: Duration = Duration::from_millis(250);
 
 /// The urgency of one replica.
 #[derive(Debug, Default)]
-pub(super) struct Urgency {
+pub(in crate::group::raft) struct Urgency {
     until: Mutex<Option<Instant>>,
     raised: Notify,
 }
@@ -29,12 +29,12 @@ impl Urgency {
         self.until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn raise(&self, duration: Duration) {
+    pub(in crate::group::raft) fn raise(&self, duration: Duration) {
         *self.until() = Some(Instant::now() + duration);
         self.raised.notify_waiters();
     }
 
-    pub(super) fn is_raised(&self) -> bool {
+    pub(in crate::group::raft) fn is_raised(&self) -> bool {
         self.until().is_some_and(|until| Instant::now() < until)
     }
 

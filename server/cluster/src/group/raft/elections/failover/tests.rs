@@ -11,8 +11,10 @@ use crate::{
     group::{
         LogPosition, RaftGroup, ReplicaState, SnapshotPermits,
         raft::{
-            rpc::{AppendRequest, RaftRequest},
-            rpc_handler::handle_rpc,
+            messages::{
+                rpc::{AppendRequest, RaftRequest},
+                rpc_handler::handle_rpc,
+            },
             types::log_id,
         },
     },

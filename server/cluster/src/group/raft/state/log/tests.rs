@@ -13,10 +13,12 @@ use trandb_storage::{DataDir, Journal, JournalOptions, disk::SimulatedDisk};
 
 use super::*;
 use crate::{
-    group::SlotState,
-    group::raft::{
-        state_machine_store::StateMachineStore,
-        types::{Proposal, log_id},
+    group::{
+        SlotState,
+        raft::{
+            state::state_machine_store::StateMachineStore,
+            types::{Proposal, log_id},
+        },
     },
     ids::{GroupId, NodeId},
 };
