@@ -147,7 +147,7 @@ pub struct Config {
     )]
     pub listen: SocketAddr,
 
-    /// Number of shards of a new database. An existing cluster ignores this flag: use `trandb cluster reshard`
+    /// Number of shards of a new database. To add shards to an existing cluster, use `trandb cluster reshard`
     /// [default: 16 for a single server; for a cluster 1, or enough to give each bootstrapping node a replica]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
     pub shards: Option<NonZeroU16>,

@@ -46,7 +46,7 @@ pub(crate) async fn limits(context: &Context) -> Result<(), Failure> {
                 "ms",
             ),
             ("memory", limits.memory_bytes_max, "bytes"),
-            ("bodies on their way", limits.in_flight_bytes_max, "bytes"),
+            ("bodies in flight", limits.in_flight_bytes_max, "bytes"),
             ("connections", limits.connections_max as u64, ""),
         ];
         for (what, most, unit) in rows {
