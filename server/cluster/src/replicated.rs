@@ -31,7 +31,7 @@ use trandb_storage::JournalStats;
 
 use crate::{
     group::Group as _,
-    node::{Node, RequestError, Router},
+    node::{Node, RequestError, Router, answer_for_undone_shard},
 };
 
 /// The shards of a cluster, accessed through one of its nodes.
@@ -147,9 +147,11 @@ impl Shards for ReplicatedShards {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        let reply = self
-            .router()?
-            .execute(shard, command, allow_for_election(deadline));
+        let router = self.router()?;
+        if let Some(reply) = answer_for_undone_shard(router, shard, command).await {
+            return Ok(reply);
+        }
+        let reply = router.execute(shard, command, allow_for_election(deadline));
         Ok(reply.await?)
     }
 

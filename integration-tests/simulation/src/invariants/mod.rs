@@ -7,6 +7,7 @@
 //! | at most one leader per term | after each tick | `election_safety` |
 //! | replicas keep their term and applied entries | after each tick | `persistent_state` |
 //! | an outdated replica stays until its successor is whole | after each tick | `kept_copies` |
+//! | a recovered replica arrives after its map | after each tick | `stored_epochs` |
 //! | the map knows every running voter | after each tick | `known_voters` |
 //! | settings change only on request | after each tick | `requested_settings` |
 //! | logs match | after each tick, for applied entries | `log_matching` |
@@ -43,6 +44,7 @@ mod no_orphaned_locks;
 mod persistent_state;
 mod requested_settings;
 mod state_machine_safety;
+mod stored_epochs;
 mod unique_node_ids;
 
 pub use self::{
@@ -57,6 +59,7 @@ pub use self::{
     persistent_state::PersistentState,
     requested_settings::RequestedSettings,
     state_machine_safety::StateMachineSafety,
+    stored_epochs::check_stored_epochs,
     unique_node_ids::UniqueNodeIds,
 };
 
@@ -133,6 +136,11 @@ impl Invariants {
                 let (map, me) = (node.map()?, progress.first()?.id.node);
                 let placement = map.placement(group.shard()?)?;
                 placement.voters.contains(&me).then_some(placement.epoch)
+            })?;
+            check_stored_epochs(&before, &progress, |shard| {
+                let (map, me) = (node.map()?, progress.first()?.id.node);
+                let is_survivor = map.placement(shard)?.survivor == me;
+                node.stored_epoch(shard).filter(|_| !is_survivor)
             })?;
             for replica in progress.iter().filter(|now| !before.contains(now)) {
                 self.persistent_state.check(replica)?;

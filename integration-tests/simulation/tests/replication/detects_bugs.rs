@@ -24,7 +24,7 @@ use trandb_engine::{
 use trandb_simulation::{
     AdminAction, AtomicCommitment, ElectionSafety, HonestStatus, KeptCopies, KnownVoters,
     LogMatching, PersistentState, RequestedSettings, StateMachineSafety, UniqueNodeIds,
-    find_orphaned_locks,
+    check_stored_epochs, find_orphaned_locks,
     ledger::{self, Action, Ledger},
 };
 
@@ -108,9 +108,8 @@ fn detects_a_well_node_that_cannot_write() {
     assert_eq!(write(true, 11), Ok(()));
 }
 
-#[test]
-fn detects_a_copy_that_is_deleted_too_early() {
-    let replica = |node, epoch, applied: Option<u64>| Progress {
+fn replica(node: u64, epoch: Epoch, applied: Option<u64>) -> Progress {
+    Progress {
         installed_snapshots: 0,
         group: GROUP,
         epoch,
@@ -120,7 +119,22 @@ fn detects_a_copy_that_is_deleted_too_early() {
         membership: None,
         last_index: applied,
         last_applied: applied.map(|index| position(1, index)),
-    };
+    }
+}
+
+#[test]
+fn detects_a_copy_that_arrives_before_its_map() {
+    let (old, new) = ([replica(1, EPOCH, None)], [replica(1, EPOCH.next(), None)]);
+    let allows =
+        |before: &[Progress], stored| check_stored_epochs(before, &new, |_| stored).is_ok();
+    assert!(!allows(&old, Some(EPOCH)));
+    assert!(allows(&old, Some(EPOCH.next())));
+    assert!(allows(&old, None), "the survivor begins the epoch");
+    assert!(allows(&[], Some(EPOCH)), "the process has just started");
+}
+
+#[test]
+fn detects_a_copy_that_is_deleted_too_early() {
     let (mut invariant, next) = (KeptCopies::default(), EPOCH.next());
     let mut allows = |node, now: &[Progress], placed_in| {
         let before = [replica(node, EPOCH, Some(7))];

@@ -123,8 +123,10 @@ impl MemberBuilder {
         {
             self.lifecycle.request_exit(reason);
         }
-        // The cluster's time stands still while all nodes are down.
-        for replica in groups.replicas() {
+        // The cluster's time stands still while all nodes are down. The time of an outdated replica does not count: the
+        // recovered cluster may be far behind it, and a jump would end its watches.
+        let slots = groups.shards().map(|(_, slot)| slot);
+        for replica in slots.filter_map(ReplicaSlot::current_replica) {
             // The last entries are applied only after an election. Their time counts now: it would otherwise
             // reach the other shards later, as a jump.
             let times = replica

@@ -95,6 +95,7 @@ pub use health::{
 };
 pub use lifecycle::ExitReason;
 pub use recovery::RecoveredGroup;
+pub(crate) use recovery::answer_for_undone_shard;
 pub use requests::{request_error::RequestError, router::Router};
 pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
@@ -557,6 +558,11 @@ impl Node {
         let members_group = std::iter::once(groups.members_group().progress());
         let shards = groups.replicas().map(|replica| replica.progress());
         Some(members_group.chain(shards).collect())
+    }
+
+    /// The epoch of `shard` in the map that this node would restart with.
+    pub fn stored_epoch(&self, shard: ShardId) -> Option<crate::ids::Epoch> {
+        Some(self.groups()?.stored_epoch(shard))
     }
 
     /// Purges all applied entries from the logs of all shards.

@@ -16,6 +16,7 @@ mod failed_replicas;
 mod full_logs;
 mod load;
 mod lost_splits;
+mod lost_work;
 mod members;
 mod moves;
 mod network;

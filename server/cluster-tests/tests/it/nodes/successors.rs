@@ -160,6 +160,34 @@ async fn returning_node_keeps_the_keys_of_an_undone_split() {
     .await;
 }
 
+/// The returning node restarts, so it forgets all that is not on its disk.
+#[tokio::test(start_paused = true)]
+async fn copy_keeps_the_writes_since_the_recovery() {
+    let names = || (0..KEYS).map(|name| name.to_string());
+    at_each_moment(async |time| {
+        let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;
+        for name in names() {
+            cluster.write(2, &name, "new").await;
+        }
+        cluster.join(1).await;
+        sleep(time).await;
+        if !has_copy(&cluster, 1) {
+            return false;
+        }
+        cluster.crash(&[1, 2]);
+        cluster.join(1).await;
+        sleep(Duration::from_secs(3)).await;
+        cluster.recover(1, &[0, 2]).await.expect("recovered");
+        let database = cluster.database(1).await;
+        for name in names() {
+            let found = database.get(&key(&name)).await.expect("a leader");
+            assert!(found.is_some_and(|it| it.value == value("new")), "{name}");
+        }
+        true
+    })
+    .await;
+}
+
 /// The new resharding has other patterns than the undone one.
 #[tokio::test(start_paused = true)]
 async fn new_resharding_replaces_no_child_that_a_recovery_needs() {

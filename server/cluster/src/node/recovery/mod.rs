@@ -61,7 +61,9 @@
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
-//! - A split that a recovery has undone returns for all shards, or for none.
+//! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child
+//!   ([`undone_shards`]).
+//! - A node takes a recovered replica from another node only after it has stored the map with that epoch.
 //! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory. No child
 //!   is founded until then, since it would replace the replicas of a lost child.
 //!
@@ -78,8 +80,10 @@ mod quarantine;
 mod quorum_loss;
 mod spares;
 mod summaries;
+mod undone_shards;
 
 pub use manual::RecoveredGroup;
+pub(crate) use undone_shards::answer_for_undone_shard;
 
 pub(super) use admission::{accept_map, may_serve};
 pub(super) use automatic::AutomaticRecovery;

@@ -86,13 +86,13 @@ pub(crate) async fn deliver<S: StateMachine>(
     loop {
         match slot.look_up(epoch, created)? {
             Lookup::Found(replica) => return replica.handle(from, request).await,
-            Lookup::New => create(Source::Empty).await?,
-            // A shard learns its epoch from the map, and the members group from its leader.
-            Lookup::SuccessorOf(_) if group != GroupId::MEMBERS && epoch > slot.map_epoch() => {
-                return Err(Refusal::WrongEpoch {
-                    here: slot.map_epoch(),
-                });
+            // A shard learns its epoch from the stored map, and the members group from its leader.
+            _ if let Some(here) = group.shard().map(|shard| groups.stored_epoch(shard))
+                && epoch > here =>
+            {
+                return Err(Refusal::WrongEpoch { here });
             }
+            Lookup::New => create(Source::Empty).await?,
             Lookup::SuccessorOf(outdated) => {
                 match Box::pin(outdated.handle_for_successor(&request)).await? {
                     Succession::Pending(response) => return Ok(response),

@@ -16,7 +16,7 @@ use super::{known_layout::KnownLayout, replica::Replica, slot::ReplicaSlot};
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
     group::{Group as _, ProposeError, RaftGroup, Restart},
-    ids::NodeId,
+    ids::{Epoch, NodeId},
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     node::{
         lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name,
@@ -150,6 +150,14 @@ impl Groups {
             Some(newer) if newer.revision() > map.revision() => read(newer),
             _ => read(map),
         })
+    }
+
+    /// The epoch of `shard` in the map that this node would restart with: that of its replica of the members group.
+    ///
+    /// The node takes no replica of a later epoch from others. After a restart that replica would lie beside the map
+    /// and the children from before its recovery, and a further recovery would mix them.
+    pub(crate) fn stored_epoch(&self, shard: ShardId) -> Epoch {
+        self.members_group().read_with(|map| map.shard_epoch(shard))
     }
 
     /// Keeps `map` beside the members group's replica, unless a newer one is kept already.

@@ -35,7 +35,9 @@ impl Resharder {
                 (epoch.is_founding() && founders.contains_key(&self.groups.node))
                     .then(|| (child, epoch, founders.clone()))
             });
-            if let Some((child, epoch, founders)) = next {
+            if let Some((child, epoch, founders)) = next
+                && epoch <= self.groups.stored_epoch(child)
+            {
                 self.found(child, epoch, founders).await;
             }
         }
