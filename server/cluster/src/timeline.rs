@@ -5,6 +5,9 @@
 //! *diverged* if each knows a recovery that the other lacks. Their epochs cannot be compared then, and either node may
 //! have acknowledged writes since. So [diverged nodes refuse each other](crate::peer), and both keep their data.
 //!
+//! An operator's recovery counts even if it restarts no group. The nodes may be a majority that was declared dead, and
+//! has outlived its survivor. That survivor must not overrule them when it returns.
+//!
 //! Tests: here, and `nodes/diverged.rs` of `cluster-tests`.
 
 use std::collections::BTreeMap;
@@ -83,6 +86,8 @@ pub(crate) struct Timelines {
     final_settlements: BTreeMap<u16, Settlement>,
     /// The last settlement and its number of shards. Only this one can be taken back.
     pub(crate) last_settlement: Option<(u16, Settlement)>,
+    /// The number of an operator's recoveries that have restarted no group.
+    pub(crate) confirmations: u64,
 }
 
 /// The epochs in which all shards have told their splits. The further splits of earlier replicas are undone.
@@ -101,9 +106,9 @@ impl Settlement {
 }
 
 impl Timelines {
-    /// Whether the members group has never been recovered.
+    /// Whether there is nothing to store.
     pub(crate) fn is_empty(&self) -> bool {
-        self.ended.is_empty()
+        self.ended.is_empty() && self.confirmations == 0
     }
 
     /// The last point of the oldest timeline that the map remembers.
@@ -158,11 +163,13 @@ mod tests {
         ids::NodeId,
     };
 
-    /// Applies recoveries to a copy of `map`. Group 0 is the members group.
+    /// Applies recoveries to a copy of `map`. Group 0 is the members group, and 3 stands for no group.
     fn recovered(map: &ClusterMap, survivor: u64, groups: &[u16]) -> ClusterMap {
         let (mut map, survivor) = (map.clone(), NodeId(survivor));
         for group in groups {
-            if let Some(shard) = group.checked_sub(1).map(ShardId) {
+            if *group == 3 {
+                let _ = map.apply(&MapCommand::Confirm);
+            } else if let Some(shard) = group.checked_sub(1).map(ShardId) {
                 let epoch = map.shard_epoch(shard).next();
                 let _ = map.apply(&MapCommand::Recover {
                     shard,
@@ -180,9 +187,9 @@ mod tests {
         /// Node 3 continues from a common map, while node 1 makes the `missed` recoveries.
         #[test]
         fn maps_diverge_only_if_each_has_a_recovery_of_its_own(
-            common in prop::collection::vec(0..3_u16, 0..4),
-            missed in prop::collection::vec(0..3_u16, 0..4),
-            later in prop::collection::vec(0..3_u16, 0..4),
+            common in prop::collection::vec(0..4_u16, 0..4),
+            missed in prop::collection::vec(0..4_u16, 0..4),
+            later in prop::collection::vec(0..4_u16, 0..4),
         ) {
             let common = recovered(&initial_map(), 2, &common);
             let theirs = recovered(&common, 1, &missed).history();

@@ -90,6 +90,8 @@ pub enum MapCommand {
     Settle(Epoch, NonZeroU16),
     /// Takes the last [`Settle`](Self::Settle) back. Only replicas from before it are left.
     Unsettle,
+    /// Records an operator's recovery that has restarted no group. It raises the cluster's epoch like any other.
+    Confirm,
 }
 
 /// A request for a node id.

@@ -16,16 +16,26 @@ use crate::{
     timeline::{History, Settlement, TimelineId},
 };
 
-/// The bits of the cluster's epoch that count the recoveries of shards. The epoch of the members group lies above them.
+/// The bits of the cluster's epoch that count all other recoveries than those of the members group, whose epoch lies
+/// above them.
 const SHARD_RECOVERY_BITS: u32 = 44;
 
 impl ClusterMap {
-    /// The epoch of the whole cluster. It grows with each recovery of any group.
+    /// The epoch of the whole cluster. It grows with each recovery of any group, and with each
+    /// [confirmation](super::MapCommand::Confirm).
     pub fn cluster_epoch(&self) -> Epoch {
         let recovered = self.shards.iter().filter(|it| it.survivor != NodeId::NONE);
         let of_shards: u64 = recovered.map(|placement| placement.epoch.0).sum();
         let of_members = self.members_group.epoch.0 - Epoch::FIRST.0;
-        Epoch(Epoch::FIRST.0 + (of_members << SHARD_RECOVERY_BITS) + of_shards)
+        let others = of_shards + self.timelines.confirmations;
+        Epoch(Epoch::FIRST.0 + (of_members << SHARD_RECOVERY_BITS) + others)
+    }
+
+    /// Raises the cluster's epoch, and leaves all groups as they are.
+    pub(super) fn confirm(&mut self) -> MapReply {
+        self.timelines.confirmations += 1;
+        self.version += 1;
+        MapReply::Ack
     }
 
     /// The recoveries that have led to this map. It is empty before [version 13](CLUSTER_EPOCHS), whose nodes could not

@@ -627,6 +627,7 @@ impl StateMachine for ClusterMap {
             }
             MapCommand::Settle(epoch, shards) => self.settle(*epoch, *shards),
             MapCommand::Unsettle => self.unsettle(),
+            MapCommand::Confirm => self.confirm(),
             MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
                 MapReply::Invalid
             }
@@ -675,6 +676,7 @@ impl StateMachine for ClusterMap {
             | MapCommand::Reshard(_)
             | MapCommand::Settle(..)
             | MapCommand::Unsettle
+            | MapCommand::Confirm
             | MapCommand::RecordShards(_)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }

@@ -51,6 +51,34 @@ async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
     .await;
 }
 
+/// The dead nodes outlive their survivor. One of them needs a recovery, and two of them have a majority without one.
+#[tokio::test(start_paused = true)]
+async fn survivor_that_was_declared_dead_changes_nothing() {
+    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+        for (returning, dead) in [
+            (&[SECOND][..], &[FIRST, BYSTANDER][..]),
+            (&[BYSTANDER, SECOND], &[FIRST]),
+        ] {
+            let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+            let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+            cluster.crash(&[BYSTANDER, SECOND]);
+            go_on_alone(&cluster, FIRST, "first").await;
+            cluster.crash(&[FIRST]);
+            returning.iter().for_each(|at| cluster.start(*at));
+            sleep(Duration::from_secs(5)).await;
+            cluster.recover(SECOND, dead).await.expect("recovered");
+            cluster.write(SECOND, "k", "second").await;
+            sleep(Duration::from_secs(1)).await;
+
+            cluster.start(FIRST);
+            sleep(Duration::from_secs(8)).await;
+            for (at, text) in [(FIRST, "first"), (SECOND, "second")] {
+                assert_eq!(cluster.read(at, "k").await.value, value(text), "at {at}");
+            }
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn both_sides_of_a_broken_network_keep_their_writes() {
     for version in [CLUSTER_EPOCHS, PARTITIONS] {

@@ -328,6 +328,7 @@ impl Admin {
                 change_map(groups, MapCommand::SetLiveness { node, dead: true }).await
             }
             AdminCommand::Unsettle => change_map(groups, MapCommand::Unsettle).await,
+            AdminCommand::Confirm => change_map(groups, MapCommand::Confirm).await,
             AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
             AdminCommand::RecoverShard {
                 shard,

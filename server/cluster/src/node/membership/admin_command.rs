@@ -51,6 +51,8 @@ pub(crate) enum AdminCommand {
     DeclareDead(NodeId),
     /// Lets a map of version 13 settle again.
     Unsettle,
+    /// Records a recovery that has restarted no group. Needs version 13.
+    Confirm,
 }
 
 /// The response to an [`AdminCommand`].

@@ -108,6 +108,9 @@ pub(in crate::node) async fn recover(
         sleep(POLL_INTERVAL).await;
     }
     recovery.recover_inherited_children().await?;
+    if recovery.recovered.is_empty() {
+        recovery.confirm(&summaries).await?;
+    }
     recovery.release_shards_of_stopped_members().await;
     if summaries.len() > 1 && recovery.recovered.iter().any(|it| it.shard.is_none()) {
         recovery.wait_for_copies_of_the_map().await;
@@ -369,6 +372,24 @@ impl ManualRecovery<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Records this recovery although no group needs it. A dead node may have [a recovery](crate::timeline) that the
+    /// others have never heard of.
+    async fn confirm(
+        &self,
+        of_all_groups: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+    ) -> Result<(), AdminError> {
+        // A command that names no node does not end the way back to an earlier release.
+        if self.dead.is_empty() && self.groups.map(ClusterMap::protocol) < CLUSTER_EPOCHS {
+            return Ok(());
+        }
+        let summaries = summaries_of_group(of_all_groups, GroupId::MEMBERS);
+        self.check_releases(&summaries)?;
+        self.raise_protocol(&summaries).await?;
+        self.admin
+            .run_at_leader(&AdminCommand::Confirm, self.deadline)
+            .await
     }
 
     /// Marks the named members as dead if they have stopped as planned. Such a member would keep its shards for ever.

@@ -25,9 +25,11 @@
 //!
 //! # The cluster's epoch
 //!
-//! Each recovery of any group begins a new [epoch of the cluster](crate::cluster_map::ClusterMap::cluster_epoch), which
-//! a node learns with the map. A replica counts only in the epoch that the map has for its group, and a group that the
-//! recovered map lacks can only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
+//! Each recovery begins a new [epoch of the cluster](crate::cluster_map::ClusterMap::cluster_epoch), which a node
+//! learns with the map. An operator's recovery does so even if no group needs it.
+//!
+//! A replica counts only in the epoch that the map has for its group, and a group that the recovered map lacks can
+//! only begin in a later epoch than all earlier groups. In a new epoch a node forgets its
 //! [layout](super::replicas::known_layout), and rebuilds it from the map and from the replicas that still count.
 //! Forwarded requests and records of splits name the cluster's epoch, and are refused in any other one. Recoveries that
 //! know nothing of each other may choose the same epochs, so their nodes [refuse each other](crate::timeline).
