@@ -91,6 +91,8 @@ _lint-python: _python-client
     {{ in_python }} cd .ci/checks && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy-checks
     {{ in_python }} cd integration-tests/memory && ruff format --check && ruff check && \
         mypy --cache-dir {{ python_tools }}/mypy-memory
+    {{ in_python }} cd integration-tests/releases && ruff format --check && ruff check && \
+        mypy --cache-dir {{ python_tools }}/mypy-releases
     {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
     {{ in_python }} cd integration-tests/monitoring && ruff check \
         --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py

@@ -14,6 +14,7 @@ mod packages;
 mod public_items;
 mod public_names;
 mod readme;
+mod releases;
 mod simulation;
 mod test_double;
 mod tidy;
