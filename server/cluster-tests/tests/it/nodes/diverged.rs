@@ -64,7 +64,9 @@ async fn survivor_that_was_declared_dead_changes_nothing() {
             cluster.crash(&[BYSTANDER, SECOND]);
             go_on_alone(&cluster, FIRST, "first").await;
             cluster.crash(&[FIRST]);
-            returning.iter().for_each(|at| cluster.start(*at));
+            for at in returning {
+                cluster.start(*at);
+            }
             sleep(Duration::from_secs(5)).await;
             cluster.recover(SECOND, dead).await.expect("recovered");
             cluster.write(SECOND, "k", "second").await;
