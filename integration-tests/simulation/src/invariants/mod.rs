@@ -171,10 +171,19 @@ impl Invariants {
         }
         // A status is expensive, and new entries alone change no id, leader or voter.
         if is_reconfigured {
-            self.live = processes.collect();
+            self.set_live(processes.collect());
             self.check_configuration(&nodes, &mut report)?;
         }
         Ok(report)
+    }
+
+    /// Records the live processes. A node that has exited by itself may restart from its disk too.
+    fn set_live(&mut self, live: Vec<u64>) {
+        let ended = self.live.iter().filter(|process| !live.contains(process));
+        for replica in ended.filter_map(|process| self.progress.get(process)?.first()) {
+            self.persistent_state.expect_replay(replica.id.node);
+        }
+        self.live = live;
     }
 
     /// Checks the ids of all live nodes, and the leaders and voters of their groups.
