@@ -124,7 +124,7 @@ impl List {
     /// Gives each listed key of a session at most the session's time to live, as a snapshot does. A copy of the key
     /// needs that time to live.
     ///
-    /// The option applies only to listings without values. A cluster needs protocol version 12 or later.
+    /// The option applies only to listings without values.
     pub fn session_ttl(mut self) -> Self {
         self.session_ttl = true;
         self

@@ -129,7 +129,7 @@ pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(30);
 /// Longest time to live of a session.
 pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 
-/// Most keys of one session in one shard. A cluster before protocol version 12 allows 1,024.
+/// Most keys of one session in one shard.
 pub const SESSION_KEYS_MAX: usize = 4096;
 
 /// The most shards of a cluster.

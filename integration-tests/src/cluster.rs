@@ -133,6 +133,11 @@ impl ProcessCluster {
         self.binary = binary;
     }
 
+    /// Adds a flag without a value to the next starts of a node.
+    pub fn add_flag(&mut self, number: usize, flag: &str) {
+        self.members[number].flags.push(flag.to_owned());
+    }
+
     /// Removes a flag without a value from the next starts of a node.
     pub fn remove_flag(&mut self, number: usize, flag: &str) {
         self.members[number].flags.retain(|other| other != flag);

@@ -597,6 +597,7 @@ impl fmt::Display for CommandSummary<'_> {
             | Command::Steady(_, command)
             | Command::Accounted(_, command)
             | Command::Noted(_, command)
+            | Command::Annotated(_, command)
             | Command::Extended(_, command) => CommandSummary(command).fmt(f),
             Command::Batch(batch) => write!(f, "batch of {} bytes", batch.bytes()),
             Command::Enqueue { request, .. } => write!(f, "enqueue {:?}", request.ticket),

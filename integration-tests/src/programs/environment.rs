@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_database::protocol::{CLAIMS, OBSTACLES};
+use trandb_database::protocol::CLAIMS;
 use trandb_engine::Limit;
 use trandb_model::{
     generator::{Feature, Program},
@@ -52,10 +52,6 @@ pub(super) fn of(
             .or(limits.get(Limit::PageSlackKeys))
             .is_some(),
         has_small_budgets,
-        // A real cluster may be in an upgrade.
-        has_old_protocol: plan.map_or(is_cluster, |plan| {
-            plan.held_protocol.is_some_and(|held| held < OBSTACLES)
-        }),
         // The operator of a deployment may upgrade all nodes.
         lacks_claims: scenario.deployment().is_none()
             && plan.is_some_and(|plan| plan.held_protocol.is_some_and(|held| held < CLAIMS)),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use trandb_database::protocol::{OBSTACLES, ProtocolVersion};
+use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_simulation::{ClockRate, Fault, FaultKind, draw_faults};
 
 use super::{
@@ -181,7 +181,7 @@ impl ClusterPlan {
             },
             log_compact_at_bytes: *rng.choice(&[5_000, 20_000, 10_000_000]).unwrap_or(&5_000),
             faults_end_ms: rng.u64(5_000..20_000),
-            held_protocol: is_held.then_some(OBSTACLES),
+            held_protocol: is_held.then_some(SUPPORTED.oldest),
             deployment: Some(deployment),
             ..Self::fault_free(hosts)
         };

@@ -5,8 +5,7 @@ use std::{fs, io::Read as _, path::Path, process::Stdio, time::Duration};
 use serde_json::json;
 use trandb_archive::{Archive, STATE_KEY, Time};
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{Client, Key, Mutation, TransactionOps, Ttl, Value};
-use trandb_database::protocol;
+use trandb_client::Client;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
@@ -420,25 +419,4 @@ async fn moment_in_the_future_is_no_lag_of_zero() {
         .expect("written");
     assert!(cli(mirror.address(), "mirror status", 5).contains("in the future"));
     assert!(cli(mirror.address(), "mirror promote", 0).contains("ahead of this machine's clock"));
-}
-
-#[test]
-#[ignore = "slow: just suite process-clusters"]
-fn held_time_to_live_needs_its_protocol_version() {
-    let needed = |ttl| {
-        let put = Mutation::put(Key::new("k").expect("legal"), Value::default(), ttl);
-        protocol::operations_added_in(&TransactionOps {
-            writes: vec![put],
-            ..TransactionOps::default()
-        })
-    };
-    let ttl = Ttl::rounded_up(HOUR);
-    assert_eq!(
-        [None, Some(ttl), Some(ttl.held())].map(needed),
-        [
-            None,
-            Some(protocol::KEY_FEATURES),
-            Some(protocol::TRUE_TTLS)
-        ]
-    );
 }

@@ -3,7 +3,7 @@
 use std::{env, path::PathBuf};
 
 use serde_json::json;
-use trandb_cluster::protocol::SUPPORTED;
+use trandb_cluster::protocol::{PREVIOUS_RELEASE, SUPPORTED};
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
@@ -26,41 +26,17 @@ async fn restart(cluster: &mut ProcessCluster, number: usize, writers: &Backgrou
 
 /// Restarts each node without its hold. The version must rise after the last one, and not earlier.
 async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters) {
-    let backup = Request::get("/backup");
+    let claims = Request::get("/claims");
     for number in 0..3 {
         assert_eq!(
             cluster_status(cluster, 0).await["protocol_version"],
             SUPPORTED.oldest.0
         );
-        send_until_available(cluster, 0, &backup)
-            .await
-            .assert_status(409);
-        for request in [Request::post("/keys/n/add", ""), Request::get("/watch")] {
-            let refusal = send_request(cluster.address(0), &request).await.problem();
-            assert!(refusal.detail.contains("protocol version 4"), "{refusal:?}");
-        }
-        let keeping = Request::put("/keys/k?keep_ttl=true", "");
-        let with_id = keeping
-            .clone()
-            .header("idempotency-key", "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2");
-        for request in [keeping, with_id, Request::get("/keys?delimiter=/")] {
-            let refusal = send_request(cluster.address(0), &request).await.problem();
-            assert!(
-                refusal.detail.contains("protocol version 12"),
-                "{refusal:?}"
-            );
-        }
-        let page = Request::get("/values?prefix=new");
-        let refusal = send_request(cluster.address(0), &page).await.problem();
-        assert!(refusal.detail.contains("protocol version 8"), "{refusal:?}");
-        for request in [
-            Request::get("/keys"),
-            Request::put(format!("/keys/new{number}"), "").header("if-none-match", "\"other\""),
-        ] {
-            send_until_available(cluster, 0, &request)
-                .await
-                .assert_status(200);
-        }
+        let refusal = send_request(cluster.address(0), &claims).await.problem();
+        assert!(
+            refusal.detail.contains("protocol version 13"),
+            "{refusal:?}"
+        );
         cluster.remove_flag(number, HOLD);
         restart(cluster, number, writers).await;
     }
@@ -68,7 +44,7 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
         cluster_status(cluster, 0).await["protocol_version"] == SUPPORTED.newest.0
     })
     .await;
-    send_until_available(cluster, 0, &backup)
+    send_until_available(cluster, 0, &claims)
         .await
         .assert_status(200);
 }
@@ -86,9 +62,10 @@ async fn version_rises_after_the_last_hold() {
 #[ignore = "needs the binary of the previous release: just upgrade-test"]
 async fn previous_release_upgrades_and_comes_back() {
     let previous = PathBuf::from(env::var_os("TRANDB_PREVIOUS").expect("a binary"));
-    let mut cluster = ProcessCluster::on_disk(3, &[HOLD, "--shards=4"]);
+    let mut cluster = ProcessCluster::on_disk(3, &["--shards=4"]);
     cluster.set_binary(Some(previous.clone()));
     cluster.ensure_ready().await;
+    (0..3).for_each(|number| cluster.add_flag(number, HOLD));
     let writers = BackgroundWriters::start(&cluster);
     for binary in [None, Some(previous), None] {
         cluster.set_binary(binary);
@@ -101,6 +78,45 @@ async fn previous_release_upgrades_and_comes_back() {
     }
     release_holds(&mut cluster, &writers).await;
     writers.stop_and_verify(&cluster).await;
+}
+
+/// The previous release founds a held cluster at its first version, which this release only replays.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the binary of the previous release: just upgrade-test"]
+async fn previous_release_at_an_old_version_upgrades_only_by_a_full_restart() {
+    let previous = PathBuf::from(env::var_os("TRANDB_PREVIOUS").expect("a binary"));
+    let mut cluster = ProcessCluster::on_disk(3, &[HOLD, "--shards=2"]);
+    cluster.set_binary(Some(previous.clone()));
+    cluster.ensure_ready().await;
+    let write = Request::put("/keys/k", "kept");
+    send_until_available(&cluster, 0, &write)
+        .await
+        .assert_status(200);
+
+    assert!(cluster.stop(0).await.success());
+    cluster.set_binary(None);
+    cluster.start_node(0);
+    let (status, log) = cluster.wait_for_exit(0).await;
+    assert!(!status.success() && log.contains(PREVIOUS_RELEASE), "{log}");
+    cluster.set_binary(Some(previous.clone()));
+    cluster.ensure_ready().await;
+
+    cluster.kill_all();
+    cluster.set_binary(None);
+    (0..2).for_each(|number| cluster.start_node(number));
+    let read = Request::get("/keys/k");
+    assert_eq!(
+        send_until_available(&cluster, 0, &read).await.text(),
+        "kept"
+    );
+    let version = &cluster_status(&cluster, 0).await["protocol_version"];
+    assert_eq!(*version, SUPPORTED.oldest.0);
+    cluster.set_binary(Some(previous));
+    cluster.ensure_ready().await;
+    assert_eq!(
+        send_until_available(&cluster, 2, &read).await.text(),
+        "kept"
+    );
 }
 
 /// Node 0 has another release than the others. The leadership of a shard goes to each node in turn. Then node 2 dies as

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_cluster::protocol::ProtocolVersion;
+use trandb_cluster::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_integration_tests::{
     campaign::{is_single_run, search_with_shrink_time},
     counts::Counts,
@@ -117,7 +117,7 @@ fn one_shard() {
     counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
-/// At this version shards cannot name the prepared writes of a range, and claims are refused.
+/// At this version commands have wrappers in place of annotations, and claims are refused.
 #[test]
 fn programs_during_an_upgrade() {
     let scenario = |seed| {
@@ -135,7 +135,7 @@ fn programs_during_an_upgrade() {
     run_programs(
         "seeds::programs_during_an_upgrade",
         scenario,
-        Some(ProtocolVersion(6)),
+        Some(SUPPORTED.oldest),
         &[],
     );
 }

@@ -7,9 +7,7 @@ use trandb_access::{TokenHash, trial};
 use trandb_client::Client;
 use trandb_integration_tests::{cluster::ProcessCluster, process::ServerProcess};
 use trandb_processes::free_address;
-use trandb_verify::{
-    Control, Node, Options, Suite, Verdict, WorkloadKind, run_suite, stores::Trandb,
-};
+use trandb_verify::{WorkloadKind, stores::Trandb};
 
 use super::command::{Verify, assert_no_keys, progress};
 
@@ -136,45 +134,6 @@ async fn workloads_are_chosen_by_name() {
         .await;
     ended.assert_exit(2);
     assert!(ended.stderr.contains("not supported"), "{}", ended.stderr);
-}
-
-#[tokio::test]
-async fn a_cluster_on_an_older_protocol_skips_workloads() {
-    let cluster = ProcessCluster::start_with(3, &["--shards=4", "--hold-version"]).await;
-    let nodes = [Node::new(
-        "a",
-        store(cluster.address(0)),
-        Duration::from_secs(30),
-    )];
-    let options = Options {
-        duration: Duration::from_millis(300),
-        rate: 200,
-        ..Options::default()
-    };
-    // The first version of the protocol has no updates, expiry or watches either.
-    let earlier = &WorkloadKind::ALL[1..10];
-    let suite = earlier
-        .iter()
-        .map(|kind| kind.name())
-        .fold(Suite::all(), Suite::without);
-
-    let report = run_suite(&nodes, &options, &suite, Control::default()).await;
-    let report = report.expect("the run starts");
-    assert!(matches!(report.verdict, Verdict::Passed), "{report:?}");
-    assert_eq!(
-        report
-            .skipped
-            .iter()
-            .map(|one| one.kind.name())
-            .collect::<Vec<_>>(),
-        [
-            "ranges",
-            "conditions",
-            "snapshots",
-            "sessions",
-            "repetitions"
-        ]
-    );
 }
 
 #[tokio::test]

@@ -19,11 +19,11 @@ pub struct NodeHealth {
     pub disk_full: bool,
     /// The latest version that it lets the cluster rise to.
     pub offered_version: ProtocolVersion,
-    /// The cluster's version in its map.
+    /// The cluster's version in its map, or the oldest version that it speaks if that is later.
     pub cluster_version: ProtocolVersion,
 }
 
-/// The part of a node's health that [version 7](trandb_database::protocol::HEALTH_REPORTS) has added.
+/// The health that a node reports only to the probes of members.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
     /// The reporting node.
@@ -49,7 +49,7 @@ pub struct HealthReport {
     pub headroom: Option<u64>,
 }
 
-/// A node's attempts to hand a group to its preferred leader. [Version 13](trandb_database::protocol::CLUSTER_EPOCHS)
+/// A node's attempts to hand a group to its preferred leader. [Version 13](trandb_database::protocol::TRANSFER_REPORTS)
 /// reports them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
@@ -61,7 +61,7 @@ pub struct Transfer {
     pub is_paused: bool,
 }
 
-/// The part of a node's health that [version 12](trandb_database::protocol::OBSTACLES) has added.
+/// The conditions that hold up a node's work.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Obstacles {
     /// Whether its budget for outcomes is full.

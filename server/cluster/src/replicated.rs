@@ -30,6 +30,7 @@ use trandb_engine::{
 use trandb_storage::JournalStats;
 
 use crate::{
+    cluster_map::ClusterMap,
     group::Group as _,
     node::{Node, RequestError, Router, answer_for_undone_shard},
 };
@@ -311,7 +312,7 @@ impl ClusterAdmin for ReplicatedShards {
     }
 
     fn protocol(&self) -> Option<ProtocolVersion> {
-        self.router.get().map(Router::protocol)
+        Some(self.router.get()?.groups.map(ClusterMap::protocol))
     }
 
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>> {

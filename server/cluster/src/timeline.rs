@@ -87,7 +87,7 @@ pub(crate) struct Timelines {
     /// The last settlement and its number of shards. Only this one can be taken back.
     pub(crate) last_settlement: Option<(u16, Settlement)>,
     /// The number of an operator's recoveries that have restarted no group.
-    pub(crate) confirmations: u64,
+    pub(crate) raised_epochs: u64,
 }
 
 /// The epochs in which all shards have told their splits. The further splits of earlier replicas are undone.
@@ -108,7 +108,7 @@ impl Settlement {
 impl Timelines {
     /// Whether there is nothing to store.
     pub(crate) fn is_empty(&self) -> bool {
-        self.ended.is_empty() && self.confirmations == 0
+        self.ended.is_empty() && self.raised_epochs == 0
     }
 
     /// The last point of the oldest timeline that the map remembers.
@@ -168,7 +168,7 @@ mod tests {
         let (mut map, survivor) = (map.clone(), NodeId(survivor));
         for group in groups {
             if *group == 3 {
-                let _ = map.apply(&MapCommand::Confirm);
+                let _ = map.apply(&MapCommand::RaiseEpoch);
             } else if let Some(shard) = group.checked_sub(1).map(ShardId) {
                 let epoch = map.shard_epoch(shard).next();
                 let _ = map.apply(&MapCommand::Recover {

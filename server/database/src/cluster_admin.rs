@@ -150,17 +150,15 @@ pub enum AdminError {
         shards = listed(.0)
     )]
     WouldStartEmpty(Vec<ShardId>),
-    /// A node that the map no longer knows has the most complete replica: another one has taken its name, or it
-    /// was removed before version 7 of the protocol.
+    /// A node that the map no longer knows has the most complete replica: another one has taken its name, or
+    /// release `77a65ac` has removed it.
     #[error(
         "the former member {0} has the most complete replica, and cannot continue a shard: start the \
          missing nodes, or stop {0} and declare it dead"
     )]
     SurvivorRemoved(String),
-    /// The command needs this version of the protocol, and the cluster has an earlier one.
-    #[error(
-        "this needs protocol version {0}: upgrade all nodes, and start them without --hold-version"
-    )]
+    /// No node sends this. It keeps the positions of the later variants.
+    #[error("this needs protocol version {0}")]
     NeedsUpgrade(ProtocolVersion),
     /// Doubling cannot lead to this number of shards, but to these.
     #[error("shards can only be doubled, and never merged: choose one of {}", listed(.0))]

@@ -18,8 +18,8 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use crate::{
-    Shards, protocol,
-    shards::{ShardError, ShardQueries as _, speaks},
+    Shards,
+    shards::{ShardError, ShardQueries as _},
     sync::{Instant, timeout_at},
 };
 
@@ -66,10 +66,6 @@ async fn prepared_writers(
     shard: ShardId,
     range: &ListQuery,
 ) -> Result<Vec<InDoubtAttempt>, ShardError> {
-    if !speaks(shards, protocol::CURRENT_RANGES) {
-        // The shard cannot select by range.
-        return Ok(all_unresolved(shards, shard).await?.in_doubt);
-    }
     let query = Query::PreparedWriters(range.clone());
     let deadline = Instant::now() + LOCK_WAIT_MAX;
     match shards.query(shard, &query, deadline).await? {

@@ -25,26 +25,12 @@ pub enum Error {
     Inapplicable(MutationError),
     /// A claim covers the key.
     Claim(ClaimRefusal),
-    /// The cluster's protocol lacks the operation.
+    /// The cluster's protocol has no claims yet.
     ProtocolTooOld,
     /// No replica of the key's shard could serve the request in time.
     ShardUnavailable,
     /// The write may have happened, or may still happen.
     Unknown,
-    /// The cluster's protocol has no snapshots and sessions yet.
-    NoSnapshotsOrSessions,
-    /// The cluster's protocol has no full watches yet.
-    NoFullWatches,
-    /// The cluster's protocol cannot tell the session of a listed key yet.
-    NoSessionTtls,
-    /// The cluster's protocol has no puts that keep the expiry yet.
-    NoKeepingPuts,
-    /// The cluster's protocol has no listings with folders yet.
-    NoFolders,
-    /// The cluster's protocol cannot list snapshots and sessions yet.
-    NoListOfHolders,
-    /// The cluster's protocol has no claims yet.
-    NoClaims,
     /// A snapshot cannot be read.
     Snapshot(ViewError),
     /// Too many snapshots are open, or wait for their lock round.

@@ -100,6 +100,7 @@ pub use changes::{
     change_merger::{ChangeMerger, Cursor, CursorExpired, LinkedRecords, MergedRecord},
 };
 pub use commands::{
+    annotation::Annotation,
     claim_refusal::ClaimRefusal,
     command::{
         Backup, BackupStep, Batch, Command, Commit, Finalize, FinalizedPart, Forget, Prepare,

@@ -22,8 +22,8 @@ use std::{
 use trandb_common::{Key, Partitioning, Value, Version, limits};
 
 use crate::{
-    AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime, Mutation,
-    NodeRoom, OutcomeNote, ReadReply, Refusal, Reply, ShardId, Stamp, VersionedValue,
+    Annotation, AttemptId, Batch, Command, Condition, Extension, KeyChange, LockTable, LogTime,
+    Mutation, NodeRoom, OutcomeNote, ReadReply, Refusal, Reply, ShardId, Stamp, VersionedValue,
     changes::change_log::{ChangeLog, RecordKind},
     contention::lock_queue::LockQueue,
     store::{
@@ -407,13 +407,29 @@ impl Shard {
             }
             Command::Split(step) => self.split_step(step),
             Command::Accounted(room, command) => self.apply_accounted(*room, command, Self::apply),
-            Command::Noted(note, command) => {
-                self.command_note = Some(OutcomeNote::clone(note));
-                let reply = self.apply(command);
-                self.command_note = None;
-                reply
+            Command::Annotated(annotations, command) => self.apply_annotated(annotations, command),
+            Command::Noted(note, command) => self.apply_noted(note, command),
+        }
+    }
+
+    fn apply_noted(&mut self, note: &OutcomeNote, command: &Command) -> Reply {
+        self.command_note = Some(note.clone());
+        let reply = self.apply(command);
+        self.command_note = None;
+        reply
+    }
+
+    fn apply_annotated(&mut self, annotations: &[Annotation], command: &Command) -> Reply {
+        for annotation in annotations {
+            match *annotation {
+                Annotation::Room(room) => self.outcomes.room = Some(room),
+                Annotation::Stamp(stamp) => self.command_stamp = stamp,
+                Annotation::Steady(time) => self.advance_steady_time(time),
             }
         }
+        let reply = self.apply(command);
+        (self.outcomes.room, self.command_stamp) = (None, Stamp::default());
+        reply
     }
 
     fn apply_accounted(

@@ -4,8 +4,8 @@ use std::{fs, path::PathBuf};
 
 use trandb_common::{Key, Value};
 use trandb_engine::{
-    Batch, Command, Condition, LogTime, Mutation, Shard, SnapshotRestorer, Stamp, TimedWrite,
-    Update,
+    Annotation, Batch, Command, Condition, LogTime, Mutation, NodeRoom, RetainedRoom, Shard,
+    ShortLivedRoom, SnapshotRestorer, Stamp, TimedWrite, Update,
 };
 
 fn path(name: &str) -> PathBuf {
@@ -88,4 +88,34 @@ fn record_files() {
         postcard::to_stdvec(&commands()).expect("bytes"),
     )
     .expect("writable");
+}
+
+/// A cluster changes from wrappers to annotations in the middle of its logs.
+#[test]
+fn annotations_have_the_effect_of_their_wrappers() {
+    let room = NodeRoom {
+        retained: RetainedRoom::Results,
+        short_lived: ShortLivedRoom::All,
+        aborts: true,
+        large_changes: true,
+    };
+    for subset in 0..8 {
+        let (mut annotated, mut wrapped) = (Shard::new(1), Shard::new(1));
+        let plain = commands().into_iter().map(|it| it.unstamped().clone());
+        for (step, command) in (1..).zip(plain) {
+            let all = [
+                Annotation::Room(room),
+                Annotation::Stamp(Stamp(step * 7_000_000)),
+                Annotation::Steady(LogTime(step * 300)),
+            ];
+            let chosen = || (0..3).filter(|at| subset >> at & 1 == 1).map(|at| all[at]);
+            let sent = postcard::to_stdvec(&command.clone().annotated(chosen())).expect("bytes");
+            let one: Command = postcard::from_bytes(&sent).expect("a command");
+            let other = command.wrapped(chosen());
+            assert_eq!(one.time(), other.time());
+            assert_eq!(annotated.apply(&one), wrapped.apply(&other));
+            assert_eq!(annotated, wrapped);
+            assert_eq!(annotated.change_log_end(), wrapped.change_log_end());
+        }
+    }
 }

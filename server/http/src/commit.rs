@@ -160,10 +160,8 @@ pub fn session_failure(
             "The session has ended, and its keys are deleted or about to be. Open a new one.";
         return Some((Reason::SessionEnded, advice.to_owned()));
     }
-    let advice = format!(
-        "A session may have {SESSION_KEYS_MAX} keys in each shard (1024 before protocol version 12). \
-         Use several sessions."
-    );
+    let advice =
+        format!("A session may have {SESSION_KEYS_MAX} keys in each shard. Use several sessions.");
     failed
         .any(|one| matches!(one.test, ValueTest::JoinsSession(_)))
         .then_some((Reason::SessionFull, advice))

@@ -73,14 +73,12 @@ impl From<database::Error> for Rejection {
             ),
             database::Error::Inapplicable(error) => inapplicable(error, None),
             database::Error::Claim(refusal) => refusal.into(),
-            database::Error::NoClaims => protocol_too_old("Claims need protocol version 13. This request changed nothing."),
-            database::Error::ProtocolTooOld => protocol_too_old("This request needs protocol version 4, and changed nothing."),
-            database::Error::NoSnapshotsOrSessions => protocol_too_old("Snapshots and sessions need protocol version 9. This request changed nothing."),
-            database::Error::NoSessionTtls => protocol_too_old("`session_ttl` needs protocol version 12."),
-            database::Error::NoKeepingPuts => protocol_too_old("`keep_ttl` needs protocol version 12. This request changed nothing."),
-            database::Error::NoFolders => protocol_too_old("`delimiter` needs protocol version 12."),
-            database::Error::NoListOfHolders => protocol_too_old("Lists of snapshots and sessions need protocol version 12."),
-            database::Error::NoFullWatches => protocol_too_old("A full watch needs protocol version 11."),
+            database::Error::ProtocolTooOld => Self::new(
+                ErrorCode::NotReady,
+                "Claims need protocol version 13. This request changed nothing. Upgrade all nodes, and start them \
+                 without --hold-version.",
+            )
+            .with_reason(Reason::ProtocolTooOld),
             database::Error::Snapshot(error) => error.into(),
             database::Error::TooManySnapshots => Self::new(
                 ErrorCode::Overloaded,
@@ -124,12 +122,6 @@ impl From<database::Error> for Rejection {
                 ),
         }
     }
-}
-
-fn protocol_too_old(need: &str) -> Rejection {
-    Rejection::new(ErrorCode::NotReady, need)
-        .with_detail("Upgrade all nodes, and start them without --hold-version.")
-        .with_reason(Reason::ProtocolTooOld)
 }
 
 impl From<ClaimRefusal> for Rejection {
@@ -231,15 +223,6 @@ impl From<transactions::Error> for Rejection {
             }
             transactions::Error::TooManyKeys { .. } => too_many_keys(None).into(),
             transactions::Error::Claim(refusal) => refusal.into(),
-            transactions::Error::NoClaims => database::Error::NoClaims.into(),
-            transactions::Error::NoPredicates => protocol_too_old(
-                "Conditions and ranges need protocol version 8. This request changed nothing.",
-            ),
-            transactions::Error::NoHolds => {
-                protocol_too_old("`hold` needs protocol version 12. This request changed nothing.")
-            }
-            transactions::Error::NoKeepingPuts => database::Error::NoKeepingPuts.into(),
-            transactions::Error::NoSessions => database::Error::NoSnapshotsOrSessions.into(),
             transactions::Error::TooMuchRead { bytes } => {
                 let limit = TRANSACTION_BYTES_MAX as u64;
                 let detail = format!(
@@ -300,7 +283,6 @@ impl From<transactions::Error> for Rejection {
 impl From<BackupError> for Rejection {
     fn from(error: BackupError) -> Self {
         let (code, remedy) = match error {
-            BackupError::ProtocolTooOld => (ErrorCode::ClusterConflict, ""),
             BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
             BackupError::Shard(ShardError::DiskFull) => (
                 ErrorCode::DiskFull,

@@ -374,7 +374,7 @@ pub(super) async fn write<S: Shards>(
             .is_some_and(|options| options.session.is_some());
     let id = options.as_ref().and_then(|options| options.id);
     // Boxed, so that a plain write reserves no space for it.
-    let receipt = id.and_then(|id| inner.database.receipt(id, mutation.key()).map(Box::new));
+    let receipt = id.map(|id| Box::new(inner.database.receipt(id, mutation.key())));
     inner
         .in_flight
         .check_leaders(&inner.database, [mutation.key()].into_iter(), None)?;

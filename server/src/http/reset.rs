@@ -76,7 +76,7 @@ async fn replace_keys<S: Shards>(
 
 async fn end_claims<S: Shards>(database: &Database<S>) -> Result<(), database::Error> {
     let claims = match database.claims().await {
-        Err(database::Error::NoClaims) => Vec::new(),
+        Err(database::Error::ProtocolTooOld) => Vec::new(),
         claims => claims?,
     };
     for claim in claims {

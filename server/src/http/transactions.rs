@@ -86,7 +86,7 @@ pub(super) async fn commit<S: Shards>(
     let has_id = transaction.id.is_some();
     let receipt = transaction
         .id
-        .and_then(|id| inner.database.receipt(id, &body.home_key()));
+        .map(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
     let room = async {
         permit.book_work(body.keys().count())?;

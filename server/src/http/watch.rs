@@ -91,7 +91,6 @@ pub(super) async fn watch<S: Shards>(
     } = WatchQuery::parse(&uri)?;
     let cursor = requested_cursor(&headers, after.as_deref())?;
     check_right(&principal, &selection)?;
-    inner.database.check_key_features()?;
     check_capacity(&inner)?;
     let (source, ready) = match (full, initial) {
         (true, true) => {
@@ -182,9 +181,6 @@ async fn begin_full<S: Shards>(
     cursor: Option<Cursor>,
 ) -> Result<FullWatcher<S>, Rejection> {
     let watches = inner.database.watches();
-    if !watches.supports_full() {
-        return Err(trandb_database::Error::NoFullWatches.into());
-    }
     let watcher = watches.begin_full(selection, cursor, wall_clock).await;
     watcher.map_err(watch_problem)?.ok_or_else(|| {
         let detail =

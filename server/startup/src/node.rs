@@ -13,7 +13,7 @@ use trandb_cluster::{
 use trandb_config::{ByteLimits, Config, MemberConfig};
 use trandb_database::{
     clock::{new_epoch, wall_clock},
-    protocol::SUPPORTED,
+    protocol::{PREVIOUS_RELEASE, SUPPORTED},
     shards::outcome_bytes,
 };
 use trandb_engine::LogTime;
@@ -116,11 +116,23 @@ pub fn exit_error(
         ExitReason::LostSplit => anyhow!(
             "an earlier release has recovered the cluster without {name}, and may have undone a resharding that \
              {name} has seen. This node's shards could destroy newer writes, so it must join without them: \
-             {start_empty}. If the cluster lacks a shard, first read \"Before version 13\" in the manual's page \
-             on compatibility"
+             {start_empty}. If the cluster lacks a shard, first read \"After a recovery by an earlier release\" in the \
+             manual's page on recovery and upgrades"
         ),
         ExitReason::ReplicaFailed(group) => anyhow!(
             "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
+        ),
+        ExitReason::Overtaken => anyhow!(
+            "{name} was recovered without the other nodes, but they have returned and gone on without {name}. Its \
+             start would undo their writes, so both sides keep their data until you choose. To keep the other nodes' \
+             data, {start_empty}. To keep this node's data, stop the other nodes, delete the line `overtaken` from the \
+             file FORMAT in its data directory, start this server, and then start the other nodes"
+        ),
+        ExitReason::UnsupportedProtocol(version) if version < SUPPORTED.oldest => anyhow!(
+            "other nodes use protocol version {version}, and this release needs at least {}: first upgrade all nodes \
+             to release {PREVIOUS_RELEASE}, and start them without --hold-version. If all nodes have data \
+             directories, you can also stop them all, and start them with this release",
+            SUPPORTED.oldest
         ),
         ExitReason::UnsupportedProtocol(version) => anyhow!(
             "the cluster has protocol version {version}, and this release speaks {} to {}: start the \

@@ -53,9 +53,7 @@ pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
             })
         };
         check_agreement(&records, history.environment.has_faults).map_err(describe)?;
-        if !history.environment.has_old_protocol {
-            check_repeats(&records).map_err(describe)?;
-        }
+        check_repeats(&records).map_err(describe)?;
         attempts.extend(attempt(&records));
     }
     Ok(attempts)

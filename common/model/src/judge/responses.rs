@@ -229,8 +229,7 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
                 "small results were omitted",
             )?;
             ensure(
-                committed.receipt.is_some() == transaction.id.is_some()
-                    || environment.has_old_protocol,
+                committed.receipt.is_some() == transaction.id.is_some(),
                 "a response has a receipt without an id, or an id without a receipt",
             )?;
             transaction

@@ -162,13 +162,8 @@ impl<'a> Splitter<'a> {
                 .ok_or("a refusal names no write")?;
             return Ok(vec![observe(Fact::DoesNotApply(write, error))]);
         }
-        // An aborted write gets 412 whatever its condition is. So does any repeat of a refusal in an old cluster.
-        let lacks_reason =
-            environment.has_old_protocol && (environment.has_faults || !attempt.is_alone);
-        if problem.status == 412
-            && problem.names_earlier_request
-            && (attempt.has_abort || lacks_reason)
-        {
+        // An aborted write gets 412 whatever its condition is.
+        if problem.status == 412 && problem.names_earlier_request && attempt.has_abort {
             return Ok(Vec::new());
         }
         let mut reasons = Vec::new();

@@ -60,8 +60,11 @@ fn committed(version: &str) -> Reply {
 }
 
 impl History {
-    /// Adds a call that takes 10 ms.
-    fn call(mut self, time: u64, call: Call, reply: Reply) -> Self {
+    /// Adds a call that takes 10 ms. A commit with an id gets its receipt.
+    fn call(mut self, time: u64, call: Call, mut reply: Reply) -> Self {
+        if let (Call::Commit(transaction), Reply::Committed(committed)) = (&call, &mut reply) {
+            committed.receipt = transaction.id.as_ref().map(|_| "receipt".into());
+        }
         let request = Request { call, token: None };
         self.records.push(Record {
             request,
@@ -114,11 +117,8 @@ impl History {
     }
 }
 
-/// A history of a server that gives no receipts.
 fn new() -> History {
-    let mut history = History::default();
-    history.environment.has_old_protocol = true;
-    history
+    History::default()
 }
 
 #[track_caller]

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use trandb_cluster::{
     cluster_map::ClusterMap,
     ids::{Epoch, GroupId, NodeId},
-    protocol::HEALTH_REPORTS,
 };
 
 /// The latest term in which each group has had a leader.
@@ -28,7 +27,7 @@ impl KnownVoters {
     ) -> Result<(), String> {
         let latest = self.0.entry(group).or_insert(term);
         *latest = term.max(*latest);
-        if term < *latest || map.protocol() < HEALTH_REPORTS {
+        if term < *latest {
             return Ok(());
         }
         let is_forgotten = |node: &&NodeId| {

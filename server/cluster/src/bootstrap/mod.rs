@@ -117,12 +117,12 @@ pub enum BootstrapRequest {
     Register(Registration),
     /// Asks for the receiver's node id.
     Identify,
-    /// Like `Discover`, from a member. It also asks for the receiver's [`HealthReport`].
+    /// Like `Discover`, from a member whose map is below version 12.
     Probe {
         /// The sender's member name.
         name: String,
     },
-    /// Like `Probe`. It also asks for the receiver's [`Obstacles`].
+    /// Like `Discover`, from a member. It also asks for the receiver's [`HealthReport`] and [`Obstacles`].
     ProbeWithObstacles {
         /// The sender's member name.
         name: String,
@@ -179,9 +179,9 @@ pub enum BootstrapResponse {
     Identity(NodeId),
     /// To `Register`: the sender does not speak this version, which is the cluster's.
     UnsupportedProtocol(ProtocolVersion),
-    /// To `Probe`: the response to `Discover`, and the receiver's report.
+    /// No node asks for this. It keeps the positions of the later variants.
     Probed(Box<BootstrapResponse>, HealthReport),
-    /// To `ProbeWithObstacles`: the same, and the obstacles that the encoding of the report lacks.
+    /// To `ProbeWithObstacles`: the response to `Discover`, the receiver's report, and its obstacles.
     ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
     /// To `ProbeWithObstacles`, from version 13 on: the same, the transfers, and the headroom.
     ProbedWithTransfers(

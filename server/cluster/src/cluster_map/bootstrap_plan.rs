@@ -1,7 +1,6 @@
 //! The beginning of a cluster: its configuration and its initial members.
 
 use serde::{Deserialize, Serialize};
-use trandb_database::protocol::PARTITIONS;
 
 use super::{NodeInfo, cluster_config::ClusterConfig};
 use crate::ids::{ClusterId, NodeId};
@@ -34,10 +33,7 @@ pub struct BootstrapPlan {
 
 impl BootstrapPlan {
     /// Builds a plan from members in any order. Returns `None` without members.
-    pub(crate) fn new(mut config: ClusterConfig, mut members: Vec<InitialMember>) -> Option<Self> {
-        if !config.partitioning.is_empty() {
-            config.protocol = config.protocol.max(PARTITIONS);
-        }
+    pub(crate) fn new(config: ClusterConfig, mut members: Vec<InitialMember>) -> Option<Self> {
         members.sort_by(|a, b| a.info.name.cmp(&b.info.name));
         let cluster = ClusterId(members.first()?.incarnation.0);
         Some(Self {

@@ -91,7 +91,7 @@ pub enum MapCommand {
     /// Takes the last [`Settle`](Self::Settle) back. Only replicas from before it are left.
     Unsettle,
     /// Records an operator's recovery that has restarted no group. It raises the cluster's epoch like any other.
-    Confirm,
+    RaiseEpoch,
 }
 
 /// A request for a node id.

@@ -1,57 +1,49 @@
 //! The cluster map as it is sent and stored.
 //!
-//! The fields of later protocol versions follow the original ones, up to the last field that is in use. So a map that uses
-//! nothing new has the bytes that earlier releases expect.
+//! The fields of protocol version 12 have fixed places. A list of [tagged fields](Field) follows them, unless it is
+//! empty. So a map that uses nothing later has the bytes that the previous release expects.
 
 use std::num::NonZeroU8;
 
-use super::ClusterMap;
+use serde::{Deserialize, Serialize};
 
-/// Stands in place of the number of replicas, which is never 0. All later fields up to the leader zone then
-/// follow, whether in use or not.
+use super::ClusterMap;
+use crate::timeline::Timelines;
+
+/// Stands in place of the number of replicas, which is never 0. All fields of version 12 then follow.
 const ALL_FIELDS: u8 = 0;
+
+/// A field from after version 12. A new field is one more variant at the end.
+#[derive(Serialize, Deserialize)]
+enum Field {
+    Timelines(Timelines),
+}
 
 impl ClusterMap {
     /// Encodes the map.
     pub fn encode(&self) -> Vec<u8> {
-        if !self.timelines.is_empty() {
-            let later = (
-                self.replicas,
-                &self.resharding,
-                &self.partitioning,
-                &self.leader_zone,
-                &self.timelines,
-            );
-            let encoded = postcard::to_stdvec(&(self, &self.departing, ALL_FIELDS, later));
-            return encoded.expect("a map can always be encoded");
-        }
-        let Self {
-            departing,
-            partitioning,
-            leader_zone,
-            ..
-        } = self;
-        let encoded = match (self.replicas, &self.resharding) {
-            (replicas, resharding) if !leader_zone.is_empty() => postcard::to_stdvec(&(
-                self,
-                departing,
-                ALL_FIELDS,
-                (replicas, resharding, partitioning, leader_zone),
-            )),
-            (Some(replicas), Some(resharding)) if !partitioning.is_empty() => {
-                postcard::to_stdvec(&(self, departing, replicas, resharding, partitioning))
-            }
-            (Some(replicas), Some(resharding)) => {
-                postcard::to_stdvec(&(self, departing, replicas, resharding))
-            }
-            (Some(replicas), None) => postcard::to_stdvec(&(self, departing, replicas)),
-            (None, _) if departing.is_empty() => postcard::to_stdvec(self),
-            (None, _) => postcard::to_stdvec(&(self, departing)),
+        let fixed = (
+            self,
+            &self.departing,
+            ALL_FIELDS,
+            self.replicas,
+            &self.resharding,
+            &self.partitioning,
+            &self.leader_zone,
+        );
+        let encoded = match self.fields_in_use() {
+            fields if fields.is_empty() => postcard::to_stdvec(&fixed),
+            fields => postcard::to_stdvec(&(fixed, fields)),
         };
         encoded.expect("a map can always be encoded")
     }
 
-    /// Decodes the result of [`encode`](Self::encode).
+    fn fields_in_use(&self) -> Vec<Field> {
+        let timelines = (!self.timelines.is_empty()).then(|| self.timelines.clone());
+        timelines.map(Field::Timelines).into_iter().collect()
+    }
+
+    /// Decodes the result of [`encode`](Self::encode), or a map that an earlier release has written.
     pub fn decode(bytes: &[u8]) -> Result<Self, postcard::Error> {
         let (mut map, mut rest): (Self, _) = postcard::take_from_bytes(bytes)?;
         if !rest.is_empty() {
@@ -59,31 +51,42 @@ impl ClusterMap {
         }
         match rest {
             [] => {}
-            [ALL_FIELDS, fields @ ..] => {
-                (
-                    (
-                        map.replicas,
-                        map.resharding,
-                        map.partitioning,
-                        map.leader_zone,
-                    ),
-                    rest,
-                ) = postcard::take_from_bytes(fields)?;
-                if !rest.is_empty() {
-                    map.timelines = postcard::from_bytes(rest)?;
-                }
-                return Ok(map);
-            }
-            [replicas, later @ ..] => (map.replicas, rest) = (NonZeroU8::new(*replicas), later),
-        }
-        if !rest.is_empty() {
-            let resharding;
-            (resharding, rest) = postcard::take_from_bytes(rest)?;
-            map.resharding = Some(resharding);
-        }
-        if !rest.is_empty() {
-            map.partitioning = postcard::from_bytes(rest)?;
+            [ALL_FIELDS, rest @ ..] => map.decode_all_fields(rest)?,
+            [replicas, rest @ ..] => map.decode_first_fields(*replicas, rest)?,
         }
         Ok(map)
+    }
+
+    fn decode_all_fields(&mut self, bytes: &[u8]) -> Result<(), postcard::Error> {
+        let (fixed, rest) = postcard::take_from_bytes(bytes)?;
+        (
+            self.replicas,
+            self.resharding,
+            self.partitioning,
+            self.leader_zone,
+        ) = fixed;
+        if rest.is_empty() {
+            return Ok(());
+        }
+        for field in postcard::from_bytes::<Vec<Field>>(rest)? {
+            match field {
+                Field::Timelines(timelines) => self.timelines = timelines,
+            }
+        }
+        Ok(())
+    }
+
+    /// Earlier releases have ended a map after the last field in use.
+    fn decode_first_fields(&mut self, replicas: u8, bytes: &[u8]) -> Result<(), postcard::Error> {
+        self.replicas = NonZeroU8::new(replicas);
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let (resharding, rest) = postcard::take_from_bytes(bytes)?;
+        self.resharding = Some(resharding);
+        if !rest.is_empty() {
+            self.partitioning = postcard::from_bytes(rest)?;
+        }
+        Ok(())
     }
 }

@@ -22,18 +22,18 @@ const SHARD_RECOVERY_BITS: u32 = 44;
 
 impl ClusterMap {
     /// The epoch of the whole cluster. It grows with each recovery of any group, and with each
-    /// [confirmation](super::MapCommand::Confirm).
+    /// [`RaiseEpoch`](super::MapCommand::RaiseEpoch).
     pub fn cluster_epoch(&self) -> Epoch {
         let recovered = self.shards.iter().filter(|it| it.survivor != NodeId::NONE);
         let of_shards: u64 = recovered.map(|placement| placement.epoch.0).sum();
         let of_members = self.members_group.epoch.0 - Epoch::FIRST.0;
-        let others = of_shards + self.timelines.confirmations;
+        let others = of_shards + self.timelines.raised_epochs;
         Epoch(Epoch::FIRST.0 + (of_members << SHARD_RECOVERY_BITS) + others)
     }
 
     /// Raises the cluster's epoch, and leaves all groups as they are.
-    pub(super) fn confirm(&mut self) -> MapReply {
-        self.timelines.confirmations += 1;
+    pub(super) fn raise_epoch(&mut self) -> MapReply {
+        self.timelines.raised_epochs += 1;
         self.version += 1;
         MapReply::Ack
     }

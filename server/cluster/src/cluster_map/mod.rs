@@ -37,8 +37,8 @@
 //!   node that it replaces or changes.
 //! - Every desired voter is a member. A shard has as many voters as [`ClusterMap::replicas`] says, or all
 //!   members if there are fewer.
-//! - From [version 7](HEALTH_REPORTS) on, each voter of a group is a member, a predecessor of one, or
-//!   departing. A recovery may have lost a member's registration, or raised the version after its removal.
+//! - Each voter of a group is a member, a predecessor of one, or departing. The exceptions are a member whose
+//!   registration a recovery has lost, and a member that release `77a65ac` has removed.
 //! - The version grows with each change.
 //! - The size is bounded by [`MEMBERS_MAX`], [`PREDECESSORS_MAX`] for each member, and
 //!   [`REMOVED_MEMBERS_MAX`] each for removed names and departing nodes.
@@ -53,7 +53,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use trandb_common::Partitioning;
-use trandb_database::protocol::{HEALTH_REPORTS, ProtocolVersion};
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::ShardId;
 
 use crate::{
@@ -84,6 +84,9 @@ use resharding::Resharding;
 /// The number of node ids that a recovery of the members group skips. The lost majority may have
 /// assigned some of them, and no two processes may share one.
 const RECOVERY_NODE_ID_GAP: u64 = 1_000;
+
+/// The first stored version in which a removed member is departing.
+const DEPARTURES: ProtocolVersion = ProtocolVersion(7);
 
 /// The name and addresses of a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -170,22 +173,21 @@ pub struct ClusterMap {
     members_group: Placement,
     /// The placements of the shards, and during a resharding that of the next child.
     shards: Vec<Placement>,
-    /// Not in the encoding of earlier versions: see [`encode`](Self::encode).
+    // `encode` appends the remaining fields.
     #[serde(skip)]
     departing: BTreeMap<NodeId, NodeInfo>,
-    /// Replaces the number in the plan. Not in the encoding of earlier versions either.
+    /// Replaces the number in the plan.
     #[serde(skip)]
     replicas: Option<NonZeroU8>,
-    /// `None` until the first resharding. Not in the encoding of earlier versions either.
+    /// `None` until the first resharding.
     #[serde(skip)]
     resharding: Option<Resharding>,
-    /// The patterns that a resharding has chosen. Not in the encoding of earlier versions either.
+    /// The patterns that a resharding has chosen.
     #[serde(skip)]
     partitioning: Partitioning,
-    /// The zone whose members should lead; empty for none. Not in the encoding of earlier versions either.
+    /// The zone whose members should lead; empty for none.
     #[serde(skip)]
     leader_zone: String,
-    /// Not in the encoding of earlier versions either.
     #[serde(skip)]
     timelines: Timelines,
 }
@@ -325,13 +327,7 @@ impl ClusterMap {
         })
     }
 
-    /// Removed members whose names have no new owner, as far as they are remembered.
-    pub fn removed_nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.removed.values().copied()
-    }
-
-    /// The removed members that may still vote, lead and hold data. Always empty before
-    /// [version 7](HEALTH_REPORTS).
+    /// The removed members that may still vote, lead and hold data.
     pub fn departing(&self) -> &BTreeMap<NodeId, NodeInfo> {
         &self.departing
     }
@@ -496,7 +492,7 @@ impl ClusterMap {
             return MapReply::LastMember;
         }
         let member = self.members.remove(&name);
-        if let Some(member) = member.filter(|_| self.protocol >= HEALTH_REPORTS) {
+        if let Some(member) = member.filter(|_| self.protocol >= DEPARTURES) {
             self.departing.insert(node, member.info);
             if self.departing.len() > REMOVED_MEMBERS_MAX {
                 self.departing.pop_first();
@@ -612,6 +608,14 @@ impl StateMachine for ClusterMap {
             MapCommand::SetReplicas(replicas) => self.set_replicas(*replicas),
             MapCommand::SetLeaderZone(zone) => self.set_leader_zone(zone),
             MapCommand::Reshard(target) => self.reshard(*target, &BTreeSet::new()),
+            // These commands stand for the first epoch of the cluster.
+            MapCommand::RecordShards(_)
+            | MapCommand::RecordShardsWithout(..)
+            | MapCommand::RecordPartitionedShards(..)
+                if self.history().present.has_recovery() =>
+            {
+                MapReply::Invalid
+            }
             MapCommand::RecordShards(count) => {
                 self.record_layout(*count, &BTreeSet::new(), &Partitioning::NONE)
             }
@@ -627,7 +631,7 @@ impl StateMachine for ClusterMap {
             }
             MapCommand::Settle(epoch, shards) => self.settle(*epoch, *shards),
             MapCommand::Unsettle => self.unsettle(),
-            MapCommand::Confirm => self.confirm(),
+            MapCommand::RaiseEpoch => self.raise_epoch(),
             MapCommand::RecordShardsIn(epoch, ..) if *epoch != self.cluster_epoch() => {
                 MapReply::Invalid
             }
@@ -676,7 +680,7 @@ impl StateMachine for ClusterMap {
             | MapCommand::Reshard(_)
             | MapCommand::Settle(..)
             | MapCommand::Unsettle
-            | MapCommand::Confirm
+            | MapCommand::RaiseEpoch
             | MapCommand::RecordShards(_)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }

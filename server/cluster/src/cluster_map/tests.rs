@@ -444,12 +444,12 @@ fn removed_node_departs_until_it_is_retired() {
 }
 
 #[test]
-fn map_of_version_6_keeps_its_encoding_after_a_removal() {
+fn stored_removal_of_version_6_leaves_no_departing_node() {
     let mut plan = bootstrap_plan();
     plan.config.protocol = ProtocolVersion(6);
     let mut map = ClusterMap::new(&plan);
     let _ = map.apply(&MapCommand::Remove { node: NodeId(2) });
-    assert_eq!(crate::codec::decode(&map.encode()), Some(map));
+    assert_eq!(ClusterMap::decode(&crate::codec::encode(&map)), Ok(map));
 }
 
 proptest! {

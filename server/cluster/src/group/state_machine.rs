@@ -195,6 +195,7 @@ impl StateMachine for Shard {
             }
             Command::Stamped(_, command)
             | Command::Steady(_, command)
+            | Command::Annotated(_, command)
             | Command::Accounted(_, command) => {
                 return Self::command_bytes(command);
             }

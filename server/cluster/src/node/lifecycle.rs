@@ -32,7 +32,7 @@ pub enum ExitReason {
     /// Its replica of this group has failed while the group goes on elsewhere. The node is still a
     /// member: a process without data under its name replaces it and gets a new replica.
     ReplicaFailed(GroupId),
-    /// This release does not speak the cluster's version of the protocol.
+    /// This release does not speak this version of the protocol, which other nodes use.
     UnsupportedProtocol(ProtocolVersion),
     /// It has started from a copy of the directory of a node that still runs.
     Copy,
@@ -40,6 +40,8 @@ pub enum ExitReason {
     MovedOn,
     /// It knows of a split that a recovery by a release before version 13 may have undone.
     LostSplit,
+    /// It has survived a recovery, and the dead nodes have gone on without it.
+    Overtaken,
     /// Most of its seeds belong to another cluster than its data directory.
     OtherCluster {
         /// The cluster of the directory.

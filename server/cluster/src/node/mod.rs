@@ -16,6 +16,7 @@
 //!   catching up, upgrades and recovery include it so long.
 //! - A replica behind the newest epoch that its node knows serves nothing. A node that restarts with its
 //!   data first fetches the cluster map from all nodes that respond.
+//! - A node serves nothing while its map has a protocol version of an earlier release.
 //! - A replica that lacks a split which its node knows serves nothing.
 //! - A node is ready only while every shard has a leader and a majority of voters whose disks respond. A
 //!   node with a bad disk hands its leaderships over.
@@ -216,7 +217,8 @@ impl Node {
             ),
             _ => Vec::new(),
         };
-        if let Some(map) = groups.as_ref().and_then(StoredGroups::logged_map) {
+        let stored_map = groups.as_ref().and_then(StoredGroups::logged_map);
+        if let Some(map) = &stored_map {
             identity.advance_history(map.history());
         }
         let mut bootstrapper = Bootstrapper::new(
@@ -240,6 +242,7 @@ impl Node {
             clock: node.clock.clone(),
             lifecycle: Arc::clone(&node.lifecycle),
             stored_peers,
+            stored_map,
         };
         task::spawn(node.clone().join(joiner, identity, groups, history));
         Ok(node)
@@ -287,16 +290,34 @@ impl Node {
         else {
             return;
         };
-        let Joiner { config, client, .. } = joiner;
+        let Joiner {
+            config,
+            client,
+            stored_map,
+            ..
+        } = joiner;
         let (cluster, name) = (plan.cluster, config.info.name.clone());
         if stored.is_some() {
             // The fetch needs an identity. No request is answered before `member` is set.
             let _ = identity.assign(MemberId { cluster, node });
         }
-        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
+        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders.clone()).await;
         let has_moved_on = |map| relocation::has_moved_on(map, node, &history);
         if newest_map.as_ref().is_some_and(has_moved_on) {
             self.lifecycle.request_exit(ExitReason::MovedOn);
+            return;
+        }
+        let is_overtaken = match stored_map.as_ref().zip(newest_map.as_ref()) {
+            Some(maps) => recovery::is_overtaken(&client, &self.peers, maps, &responders).await,
+            None => false,
+        };
+        if let Some(disk) = self
+            .disk
+            .as_ref()
+            .filter(|it| is_overtaken || it.is_overtaken())
+        {
+            disk.mark_as_overtaken();
+            self.lifecycle.request_exit(ExitReason::Overtaken);
             return;
         }
         let builder = MemberBuilder {

@@ -9,7 +9,6 @@ use std::{
 use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::Either};
 use tokio::time::Instant;
-use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_trace::Recorder;
 
 use super::{
@@ -190,8 +189,7 @@ fn run_forwarded(
     deadline: Instant,
 ) -> impl Future<Output = RouteResult> {
     let groups = &local_shards.groups;
-    let is_unnamed = || epoch == Epoch::FIRST && groups.map(ClusterMap::protocol) < CLUSTER_EPOCHS;
-    if epoch != groups.layout.epoch() && !is_unnamed() {
+    if epoch != groups.epoch_to_name(groups.layout.epoch()) {
         return Either::Left(ready(Err(RouteError::NotLeader(None))));
     }
     let run = local_shards.run(request.shard, &request.operation, confirmation, deadline);

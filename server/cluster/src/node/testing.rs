@@ -1,6 +1,6 @@
 //! The inside of a node, for `trandb-cluster-tests`. The shipped server is built without this module.
 
-use std::{num::NonZeroU16, time::Duration};
+use std::{num::NonZeroU16, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use trandb_common::{Key, Partitioning};
@@ -17,7 +17,6 @@ use super::{
     },
 };
 use crate::{
-    bootstrap::BootstrapRequest,
     cluster_map::ClusterMap,
     codec::decode,
     group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart},
@@ -138,6 +137,11 @@ impl ReplicaProbe {
         self.0.last_position().expect("a log").index
     }
 
+    /// The commands in its log that it has not applied.
+    pub fn unapplied_commands(&self) -> Vec<Arc<Command>> {
+        self.0.unapplied_commands().collect()
+    }
+
     /// The number of entries that followers were told are committed.
     pub fn announced_commit(&self) -> u64 {
         self.0.announced_commit()
@@ -178,45 +182,15 @@ pub fn is_shard_request(group: GroupId, body: &[u8]) -> bool {
         )
 }
 
-/// Whether a request between nodes asks for summaries with copies, which nodes do at every protocol version.
-pub fn asks_for_copies(group: GroupId, body: &[u8]) -> bool {
-    group == GroupId::NODE && matches!(decode(body), Some(PeerRequest::ReplicaSummariesWithCopies))
-}
-
-/// The first protocol version that can decode a request between nodes.
-pub fn first_version(group: GroupId, body: &[u8]) -> u16 {
-    if group == GroupId::BOOTSTRAP {
-        let request = decode(body).expect("a request");
-        return match request {
-            BootstrapRequest::ProbeWithObstacles { .. } => 12,
-            BootstrapRequest::Probe { .. } => 7,
-            _ => 1,
-        };
-    }
-    let carried = |request: ForwardedRequest| match request.operation {
-        ShardRequest::Execute(Command::Resolve(_)) => 7,
-        ShardRequest::Execute(Command::Batch(batch)) => {
-            let is_new = |command| {
-                matches!(
-                    command,
-                    Command::Resolve(_) | Command::Enqueue { .. } | Command::Dequeue { .. }
-                )
-            };
-            if batch.commands().any(is_new) { 7 } else { 4 }
-        }
-        ShardRequest::ReadBatch(_) | ShardRequest::List(_) => 4,
-        operation => operation.added_in().map_or(1, |version| version.0),
-    };
-    match decode(body).expect("a request") {
-        PeerRequest::Shard(request) => carried(request),
-        PeerRequest::TracedShard(request) => carried(request).max(3),
-        PeerRequest::Time => 4,
-        PeerRequest::ConfirmingRead(request, _) => carried(request).max(5),
-        PeerRequest::ReserveMemory(..) => 7,
-        PeerRequest::Usage => 12,
-        PeerRequest::ReplicaSummariesWithCopies
-        | PeerRequest::BeginMembersEpochAtVersion(..)
-        | PeerRequest::Admin(AdminCommand::RaiseProtocol(..)) => 13,
-        _ => 1,
-    }
+/// Whether a request between nodes is one of a recovery that the previous release cannot decode.
+pub fn needs_version_13(group: GroupId, body: &[u8]) -> bool {
+    group == GroupId::NODE
+        && matches!(
+            decode(body),
+            Some(
+                PeerRequest::ReplicaSummariesWithCopies
+                    | PeerRequest::BeginMembersEpochAtVersion(..)
+                    | PeerRequest::Admin(AdminCommand::RaiseProtocol(..))
+            )
+        )
 }

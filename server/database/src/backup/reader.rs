@@ -9,7 +9,6 @@ use trandb_common::Key;
 use trandb_engine::{AttemptId, Backup, BackupStep, Command, Refusal, Reply, ShardId};
 
 use crate::{
-    protocol,
     shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardError, ShardQueries as _, Shards},
     sync,
     transactions::TransactionContext,
@@ -39,11 +38,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reason why a backup has failed. No entry has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// The cluster's protocol has no backups.
-    #[error(
-        "backups need protocol version 2: upgrade all nodes, and start them without --hold-version"
-    )]
-    ProtocolTooOld,
     /// The shards serve another backup.
     #[error("another backup is running, or was cut off within the last minute")]
     InProgress,
@@ -75,12 +69,6 @@ impl<S: Shards> BackupReader<S> {
         shards: &Arc<S>,
         context: &Arc<TransactionContext>,
     ) -> Result<Self, BackupError> {
-        let version = shards
-            .cluster_admin()
-            .and_then(crate::ClusterAdmin::protocol);
-        if version.is_some_and(|version| version < protocol::BACKUPS) {
-            return Err(BackupError::ProtocolTooOld);
-        }
         let deadline = Instant::now() + BEGIN_TIMEOUT;
         let mut lock_timeout = FIRST_ROUND_TIMEOUT;
         let mut error = BackupError::LockTimeout;

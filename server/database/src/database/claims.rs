@@ -9,8 +9,7 @@ use trandb_engine::{Query, QueryReply, ShardId};
 use super::Database;
 use crate::{
     error::Error,
-    protocol,
-    shards::{Shards, in_one_layout, speaks},
+    shards::{Shards, has_claims, in_one_layout},
     sync::{Instant, timeout_at},
 };
 
@@ -19,8 +18,8 @@ impl<S: Shards> Database<S> {
     ///
     /// It asks all shards, because a recovery may have left a claim in only some of them.
     pub async fn claims(&self) -> Result<Vec<Claim>, Error> {
-        if !speaks(self.shards(), protocol::CLAIMS) {
-            return Err(Error::NoClaims);
+        if !has_claims(self.shards()) {
+            return Err(Error::ProtocolTooOld);
         }
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let ask = |shard| self.claims_of(shard, deadline);

@@ -43,7 +43,7 @@ impl<'a, S: Shards> KeyWait<'a, S> {
         self.tries += 1;
         let wait = async move {
             if self.tries == QUEUE_AFTER_TRIES {
-                self.place = self.transactions.enqueue(key, self.mode).await;
+                self.place = Some(Box::new(self.transactions.enqueue(key, self.mode).await));
             }
             timeout_at(deadline, released)
                 .await

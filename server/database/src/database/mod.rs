@@ -34,9 +34,8 @@ use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
     error::Error,
-    protocol,
     read_counts::ReadCounts,
-    shards::{ShardStats, Shards, shard_ids, speaks},
+    shards::{ShardStats, Shards, shard_ids},
     snapshots::Snapshots,
     sync::Instant,
     transactions::{self, Committed, Status, TransactionContext, TransactionSpec, Transactions},
@@ -110,13 +109,6 @@ impl<S: Shards> Database<S> {
 
     fn now(&self) -> LogTime {
         self.transactions.context().now()
-    }
-
-    /// Fails if the cluster has no expiry, updates, ranges and watches yet.
-    pub fn check_key_features(&self) -> Result<(), Error> {
-        speaks(self.shards(), protocol::KEY_FEATURES)
-            .then_some(())
-            .ok_or(Error::ProtocolTooOld)
     }
 
     /// Returns the state of the cluster, or that of a single server.
@@ -271,12 +263,10 @@ impl<S: Shards> Database<S> {
                 value,
                 condition: Condition::default(),
             },
-            Some(ttl) => self
-                .write_command(
-                    Mutation::PutExpiring { key, value, ttl },
-                    Condition::default(),
-                )
-                .ok()?,
+            Some(ttl) => self.write_command(
+                Mutation::PutExpiring { key, value, ttl },
+                Condition::default(),
+            ),
         };
         match self.try_write(shard, &command) {
             Some(Ok(Reply::Written(version))) => Some(Written::Settled(version)),
@@ -298,7 +288,7 @@ impl<S: Shards> Database<S> {
     /// Carries out any write, if the condition holds. The reply is `Written`, `Updated` or `Deleted`.
     pub async fn write(&self, mutation: Mutation, condition: Condition) -> Result<Reply, Error> {
         let shard = self.shard_of(mutation.key());
-        let command = self.write_command(mutation, condition)?;
+        let command = self.write_command(mutation, condition);
         match self.try_write(shard, &command) {
             Some(reply) => reply,
             None => Box::pin(self.wait_and_write(shard, command)).await,
@@ -309,35 +299,26 @@ impl<S: Shards> Database<S> {
     /// was written.
     pub fn try_mutate(&self, mutation: Mutation) -> Option<Reply> {
         let shard = self.shard_of(mutation.key());
-        self.try_write(
-            shard,
-            &self.write_command(mutation, Condition::default()).ok()?,
-        )?
-        .ok()
+        self.try_write(shard, &self.write_command(mutation, Condition::default()))?
+            .ok()
     }
 
     /// Chooses the cheapest command. A condition needs the time, since it must not hold for a key that is due.
-    fn write_command(&self, mutation: Mutation, condition: Condition) -> Result<Command, Error> {
-        let is_timeless = condition == Condition::default() || self.check_key_features().is_err();
-        Ok(match mutation {
+    fn write_command(&self, mutation: Mutation, condition: Condition) -> Command {
+        let is_timeless = condition == Condition::default();
+        match mutation {
             Mutation::Put { key, value } if is_timeless => Command::Put {
                 key,
                 value,
                 condition,
             },
             Mutation::Delete { key } if is_timeless => Command::Delete { key, condition },
-            mutation if mutation.keeps_ttl() && !speaks(self.shards(), protocol::KEEPING_PUTS) => {
-                return Err(Error::NoKeepingPuts);
-            }
-            mutation => {
-                self.check_key_features()?;
-                Command::Write(Box::new(TimedWrite {
-                    mutation,
-                    condition,
-                    now: self.now(),
-                }))
-            }
-        })
+            mutation => Command::Write(Box::new(TimedWrite {
+                mutation,
+                condition,
+                now: self.now(),
+            })),
+        }
     }
 
     /// Runs `command`, unless it has to wait.
@@ -441,11 +422,9 @@ impl<S: Shards> Database<S> {
         self.transactions.acknowledge(receipts);
     }
 
-    /// Returns the receipt for the outcome of the transaction `id`, whose home is the shard of `key`. There is none
-    /// while a node of the cluster may be too old to take it back.
-    pub fn receipt(&self, id: TransactionId, key: &Key) -> Option<Receipt> {
-        speaks(self.shards(), protocol::NODE_BUDGETS)
-            .then(|| Receipt::new(id, self.shards.layout().slot(key).0))
+    /// Returns the receipt for the outcome of the transaction `id`, whose home is the shard of `key`.
+    pub fn receipt(&self, id: TransactionId, key: &Key) -> Receipt {
+        Receipt::new(id, self.shards.layout().slot(key).0)
     }
 
     /// Resolves abandoned transactions, and removes expired keys and sessions, until the future is dropped.

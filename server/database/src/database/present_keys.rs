@@ -40,7 +40,6 @@ impl<S: Shards> Database<S> {
         }
         // With a topic that is older than the snapshot, the watcher needs no change log. Writes of other keys may
         // displace its cursor from the logs while it reads the present keys.
-        self.snapshots.check_protocol()?;
         let _topic = self
             .watches
             .open_topic(selection)

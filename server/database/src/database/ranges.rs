@@ -11,7 +11,7 @@
 use std::{sync::OnceLock, time::Duration};
 
 use futures_util::future::try_join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use trandb_common::{
     Key, SnapshotId, Ttl,
     limits::LOCK_WAIT_MAX,
@@ -26,24 +26,16 @@ use crate::{
     Database, Error, Shards,
     commit_barrier::await_commits,
     first_keys::keep_first_keys,
-    protocol,
-    shards::{ShardQueries as _, in_one_layout, speaks},
+    shards::{ShardQueries as _, in_one_layout},
     snapshots::LEASE,
     sync::Instant,
     watch,
 };
 
-/// The attempts to read a range at one moment in a cluster without snapshots. No further one begins after
-/// [`LOCK_WAIT_MAX`].
-const CONSISTENT_ATTEMPTS_MAX: u32 = 10;
-
-/// The pause after the first attempt. It grows linearly.
-const CONSISTENT_RETRY_DELAY: Duration = Duration::from_millis(2);
-
 /// The longest wait for a snapshot. A client gets a result that is not of one moment before its own timeout.
 const CONSISTENT_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The lifetime of the change logs for one attempt.
+/// The lifetime of the change logs for one read.
 const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The longest wait for a release before a shard is asked again about its due keys.
@@ -78,12 +70,6 @@ impl<S: Shards> Database<S> {
         shown: ShownTtl,
         time: &ReadTime,
     ) -> Result<Vec<ListedEntry>, Error> {
-        if shown == ShownTtl::OfCopy && !speaks(self.shards(), protocol::TRUE_TTLS) {
-            return Err(Error::NoSessionTtls);
-        }
-        if listing.reverse || listing.start.is_some() {
-            self.check_key_features()?;
-        }
         in_one_layout(self.shards(), |layout| {
             self.list_shards(layout, listing.clone(), folders, shown, time)
         })
@@ -130,9 +116,6 @@ impl<S: Shards> Database<S> {
         folders: &Folders,
         shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
-        if !folders.is_flat() && !speaks(self.shards(), protocol::FOLDERS) {
-            return Err(Error::NoFolders);
-        }
         let limit = ranges.first().map_or(0, |first| first.limit);
         let (time, mut keys) = (ReadTime::new(), Vec::<ListedEntry>::new());
         for range in ranges {
@@ -177,7 +160,6 @@ impl<S: Shards> Database<S> {
     }
 
     async fn count_now(&self, range: &ListQuery, time: &ReadTime) -> Result<u64, Error> {
-        self.check_key_features()?;
         in_one_layout(self.shards(), |layout| {
             self.count_shards(layout, range.clone(), time)
         })
@@ -208,9 +190,6 @@ impl<S: Shards> Database<S> {
     /// them any more (I11). Waits for the locks that keep such keys, as the read of one key does.
     async fn settle_expiries(&self, layout: Layout, range: &ListQuery) -> Result<(), Error> {
         let (now, deadline) = (range.now, Instant::now() + LOCK_WAIT_MAX);
-        if !speaks(self.shards(), protocol::KEPT_KEYS) {
-            return Ok(());
-        }
         let query = &Query::Expiries(range.clone());
         let settle = |shard| async move {
             loop {
@@ -242,66 +221,45 @@ impl<S: Shards> Database<S> {
         read: impl Fn(Option<SnapshotId>) -> F,
         last_key: impl Fn(&T) -> Option<Key>,
     ) -> Result<(T, bool), Error> {
-        self.check_key_features()?;
-        let give_up_at = tokio::time::Instant::now() + LOCK_WAIT_MAX;
-        let mut attempts = 0;
-        loop {
-            let layout = self.shards.layout();
-            let only = layout.route_prefix(&range.prefix);
-            let before =
-                watch::keep_change_logs(self.shards(), only, &self.logging_command()).await;
-            let before = before.map_err(|_| Error::ShardUnavailable)?;
-            let result = read(None).await?;
-            let checks = layout.one_or_all(only).map(|shard| {
-                let query = Query::Unchanged {
-                    after: before.at(shard),
-                    range: range.clone(),
-                    last: last_key(&result),
-                };
-                async move {
-                    self.shards
-                        .query(shard, &query, Instant::now() + LOCK_WAIT_MAX)
-                        .await
-                }
-            });
-            let is_unchanged = try_join_all(checks)
-                .await?
-                .iter()
-                .all(|reply| *reply == QueryReply::Unchanged(true))
-                && self.shards.layout() == layout;
-            if !is_unchanged && self.snapshots.check_protocol().is_ok() {
-                let from_snapshot = async {
-                    let ttl = Ttl::rounded_up(LEASE);
-                    let opening = self.snapshots.open(range.prefix.clone(), ttl);
-                    let snapshot = timeout(CONSISTENT_OPEN_TIMEOUT, opening)
-                        .await
-                        .or(Err(Error::LockTimeout))??;
-                    read(Some(snapshot.id())).await
-                };
-                return Ok(from_snapshot
-                    .await
-                    .map_or((result, false), |exact| (exact, true)));
-            }
-            attempts += 1;
-            if is_unchanged
-                || attempts == CONSISTENT_ATTEMPTS_MAX
-                || tokio::time::Instant::now() >= give_up_at
-            {
-                return Ok((result, is_unchanged));
-            }
-            sleep(CONSISTENT_RETRY_DELAY * attempts).await;
-        }
-    }
-
-    /// The command that makes a shard log all that a listing can show, during one attempt.
-    fn logging_command(&self) -> Command {
+        let layout = self.shards.layout();
+        let only = layout.route_prefix(&range.prefix);
         let now = self.now();
         let expires = now.after(CONSISTENT_LIFETIME);
-        if speaks(self.shards(), protocol::CURRENT_RANGES) {
-            Command::LogChangesAndDeadlines { expires, now }
-        } else {
-            Command::LogChanges { expires, now }
+        let logging = Command::LogChangesAndDeadlines { expires, now };
+        let before = watch::keep_change_logs(self.shards(), only, &logging).await;
+        let before = before.map_err(|_| Error::ShardUnavailable)?;
+        let result = read(None).await?;
+        let checks = layout.one_or_all(only).map(|shard| {
+            let query = Query::Unchanged {
+                after: before.at(shard),
+                range: range.clone(),
+                last: last_key(&result),
+            };
+            async move {
+                self.shards
+                    .query(shard, &query, Instant::now() + LOCK_WAIT_MAX)
+                    .await
+            }
+        });
+        let is_unchanged = try_join_all(checks)
+            .await?
+            .iter()
+            .all(|reply| *reply == QueryReply::Unchanged(true))
+            && self.shards.layout() == layout;
+        if is_unchanged {
+            return Ok((result, true));
         }
+        let from_snapshot = async {
+            let ttl = Ttl::rounded_up(LEASE);
+            let opening = self.snapshots.open(range.prefix.clone(), ttl);
+            let snapshot = timeout(CONSISTENT_OPEN_TIMEOUT, opening)
+                .await
+                .or(Err(Error::LockTimeout))??;
+            read(Some(snapshot.id())).await
+        };
+        Ok(from_snapshot
+            .await
+            .map_or((result, false), |exact| (exact, true)))
     }
 }
 

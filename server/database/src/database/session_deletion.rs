@@ -19,10 +19,8 @@ use trandb_engine::{
 };
 
 use crate::{
-    Database, Error, Shards, protocol,
-    shards::{in_one_layout, speaks},
-    shared_by_key::SharedByKey,
-    transactions::{self, TransactionSpec},
+    Database, Error, Shards, shards::in_one_layout, shared_by_key::SharedByKey,
+    transactions::TransactionSpec,
 };
 
 /// The keys that the deletions of a node have together. A larger session is deleted alone.
@@ -93,7 +91,7 @@ impl<S: Shards> Database<S> {
 
     /// Waits until the keys of a large session fit beside those of the other deletions.
     async fn await_turn(&self, session: SessionId) -> Result<Option<SemaphorePermit<'_>>, Error> {
-        if !(self.shards.is_replicated() && speaks(self.shards(), protocol::LISTED_HOLDERS)) {
+        if !self.shards.is_replicated() {
             return Ok(None);
         }
         let shards = self
@@ -140,12 +138,10 @@ impl<S: Shards> Database<S> {
                 self.next_deletion(session, layout, deadline)
             });
             let Deletion { keys, is_last } = deletion.await?;
-            let Some(mut body) = ValidTransaction::deleting(keys) else {
+            let Some(body) = ValidTransaction::deleting(keys) else {
                 break;
             };
-            if speaks(self.shards(), protocol::LIMITED_DELETIONS) {
-                body = body.limited_to(session);
-            }
+            let body = body.limited_to(session);
             let timeout = deadline.saturating_duration_since(Instant::now());
             match self
                 .transact(TransactionSpec {
@@ -157,8 +153,6 @@ impl<S: Shards> Database<S> {
             {
                 Ok(_) if is_last => break,
                 Ok(_) => deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT,
-                // A key has left the session meanwhile, and the shards are too old to skip it.
-                Err(transactions::Error::Conflict(..)) if !timeout.is_zero() => {}
                 Err(_) => return Err(Error::Unknown),
             }
         }

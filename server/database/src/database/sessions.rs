@@ -22,8 +22,8 @@ use trandb_engine::{
 };
 
 use crate::{
-    Database, Error, Shards, protocol,
-    shards::{in_one_layout, shard_ids, speaks},
+    Database, Error, Shards,
+    shards::{in_one_layout, shard_ids},
     sync,
 };
 
@@ -109,9 +109,6 @@ impl<S: Shards> Database<S> {
         after: Option<SessionId>,
         limit: usize,
     ) -> Result<SessionPage, Error> {
-        if !speaks(self.shards(), protocol::LISTED_HOLDERS) {
-            return Err(Error::NoListOfHolders);
-        }
         let rows = in_one_layout(self.shards(), |layout| {
             self.first_sessions(layout, after, limit)
         });
@@ -155,9 +152,6 @@ impl<S: Shards> Database<S> {
         session: SessionId,
         step: SessionStep,
     ) -> Result<SessionState, Error> {
-        if !speaks(self.shards(), protocol::SESSIONS) {
-            return Err(Error::NoSnapshotsOrSessions);
-        }
         let mut shard = self.shard_of(&session.key());
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
         loop {
@@ -233,8 +227,7 @@ impl<S: Shards> Database<S> {
     /// The shards whose sessions this process looks after.
     fn own_shards(&self) -> Vec<ShardId> {
         let all = shard_ids(self.shards.count());
-        let has_sessions = speaks(self.shards(), protocol::SESSIONS);
-        all.filter(|shard| has_sessions && self.shards.is_responsible_for(*shard))
+        all.filter(|shard| self.shards.is_responsible_for(*shard))
             .collect()
     }
 

@@ -24,7 +24,7 @@ use crate::{
     ceiling::Ceiling,
     cluster_admin::ClusterAdmin,
     memory::{MemoryReport, OUTCOME_DIVISOR},
-    protocol::ProtocolVersion,
+    protocol::CLAIMS,
     sync::Instant,
 };
 
@@ -61,9 +61,9 @@ impl From<DiskFull> for ShardError {
     }
 }
 
-/// Returns a shard's own budget for outcomes, in bytes, if there are `count` shards. It applies to the commands of a
-/// cluster before [`NODE_BUDGETS`](crate::protocol::NODE_BUDGETS). The budget of the shard's change log follows from
-/// it in all versions. Fewer than four shards share the upper bounds of four.
+/// Returns a shard's own budget for outcomes, in bytes, if there are `count` shards. It applies only to the stored
+/// commands of clusters before protocol version 12. The budget of the shard's change log follows from it too.
+/// Fewer than four shards share the upper bounds of four.
 pub fn outcome_bytes(memory_limit: u64, count: NonZeroU16) -> u64 {
     let count = u64::from(count.get());
     (memory_limit / OUTCOME_DIVISOR).min(OUTCOME_BYTES_MAX * count.max(4)) / count
@@ -95,12 +95,12 @@ pub(crate) async fn in_one_layout<T, F: Future<Output = T>>(
     }
 }
 
-/// Returns whether the shards have all commands and queries of `version`. Only a cluster in an upgrade lacks some.
-pub(crate) fn speaks(shards: &impl Shards, version: ProtocolVersion) -> bool {
+/// Whether the shards have claims. Only a cluster in an upgrade lacks them.
+pub(crate) fn has_claims(shards: &impl Shards) -> bool {
     shards
         .cluster_admin()
         .and_then(ClusterAdmin::protocol)
-        .is_none_or(|spoken| spoken >= version)
+        .is_none_or(|spoken| spoken >= CLAIMS)
 }
 
 /// All shards of a database.

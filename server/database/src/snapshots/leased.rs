@@ -18,13 +18,10 @@ use trandb_common::{SnapshotId, Ttl};
 use trandb_engine::Cursor;
 
 use super::Snapshots;
-use crate::{Shards, error::Error, protocol, shards::speaks, task};
+use crate::{Shards, error::Error, task};
 
 /// The time for which a snapshot stays open after this process has died.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
-
-/// The time to live of such a snapshot in a cluster that cannot extend it.
-const UNLEASED_TTL: Duration = Duration::from_mins(10);
 
 /// The time between two extensions of a lease.
 const LEASE_INTERVAL: Duration = Duration::from_secs(2);
@@ -69,8 +66,7 @@ impl<S: Shards> Snapshots<S> {
     }
 
     async fn open_with_lease(&self, prefix: String) -> Opened {
-        let can_extend = speaks(&*self.shards, protocol::LISTED_HOLDERS);
-        let term = Ttl::rounded_up(if can_extend { LEASE } else { UNLEASED_TTL });
+        let term = Ttl::rounded_up(LEASE);
         let snapshot = self.open(prefix, term).await?;
         let (snapshots, (lease, mut dropped)) = (self.clone(), oneshot::channel());
         let leased = LeasedSnapshot {
@@ -80,12 +76,8 @@ impl<S: Shards> Snapshots<S> {
         };
         task::spawn(async move {
             while timeout(LEASE_INTERVAL, &mut dropped).await.is_err() {
-                if can_extend {
-                    snapshots
-                        .round_of(snapshot.id(), snapshot.only)
-                        .extend(term)
-                        .await;
-                }
+                let round = snapshots.round_of(snapshot.id(), snapshot.only);
+                round.extend(term).await;
             }
             drop(snapshot);
         });

@@ -10,7 +10,7 @@ use trandb_common::{
 use trandb_engine::{OpenView, Query, QueryReply};
 
 use super::Snapshots;
-use crate::{Shards, error::Error, protocol, shards::speaks, sync::Instant};
+use crate::{Shards, error::Error, sync::Instant};
 
 /// The shards that are asked at once. Each returns all snapshots.
 const SHARDS_AT_ONCE: usize = 8;
@@ -19,9 +19,6 @@ impl<S: Shards> Snapshots<S> {
     /// Lists the snapshots of which any shard has a view. One shard that responds is enough. The list then lacks the
     /// snapshots of the other shards' partitions.
     pub async fn list_open(&self) -> Result<SnapshotList, Error> {
-        if !speaks(&*self.shards, protocol::LISTED_HOLDERS) {
-            return Err(Error::NoListOfHolders);
-        }
         let ask = |shard| async move {
             self.shards
                 .query(shard, &Query::Views, Instant::now() + LOCK_WAIT_MAX)

@@ -30,8 +30,7 @@ use self::{leased::Openings, round::Round};
 use crate::{
     Shards,
     error::Error,
-    protocol,
-    shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardQueries as _, speaks},
+    shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardQueries as _},
     shared_by_key::SharedByKey,
     task,
     transactions::TransactionContext,
@@ -100,17 +99,8 @@ impl<S: Shards> Snapshots<S> {
         }
     }
 
-    /// Fails if the cluster has no snapshots yet.
-    pub(crate) fn check_protocol(&self) -> Result<(), Error> {
-        let has_snapshots = speaks(&*self.shards, protocol::SNAPSHOTS);
-        has_snapshots
-            .then_some(())
-            .ok_or(Error::NoSnapshotsOrSessions)
-    }
-
     /// Opens a snapshot of the keys with `prefix`, at a moment within the call.
     pub async fn open(&self, prefix: String, ttl: Ttl) -> Result<OwnedSnapshot<S>, Error> {
-        self.check_protocol()?;
         if !self.shards.memory().has_room_for_a_snapshot() {
             return Err(Error::TooManySnapshots);
         }
@@ -200,7 +190,6 @@ impl<S: Shards> Snapshots<S> {
 
     /// Ends a snapshot. Also succeeds if the snapshot has already ended.
     pub async fn end(&self, snapshot: SnapshotId) -> Result<(), Error> {
-        self.check_protocol()?;
         match self.only_viewer(snapshot).await {
             Err(Error::Snapshot(ViewError::Ended)) => Ok(()),
             only => self.round_of(snapshot, only?).end_in_order().await,

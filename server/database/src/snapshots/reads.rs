@@ -15,12 +15,7 @@ use trandb_engine::{
 
 use super::{Snapshots, id::only_shard};
 use crate::{
-    Shards,
-    error::Error,
-    first_keys::keep_first_keys,
-    protocol,
-    shards::{in_one_layout, speaks},
-    sync::Instant,
+    Shards, error::Error, first_keys::keep_first_keys, shards::in_one_layout, sync::Instant,
 };
 
 /// Unpacks the reply of the kind `$name`.
@@ -109,11 +104,7 @@ impl<S: Shards> Snapshots<S> {
 
     /// Returns a page of keys with their values. `read` must have a limit.
     pub async fn page(&self, snapshot: SnapshotId, read: &RangeRead) -> Result<Page, Error> {
-        let page = if speaks(&*self.shards, protocol::OUTLINES) {
-            ViewRead::Outline(read.clone(), self.shards.count())
-        } else {
-            ViewRead::Page(read.clone(), self.shards.count())
-        };
+        let page = ViewRead::Outline(read.clone(), self.shards.count());
         let outlines = self.ask_all(snapshot, &read.range.prefix, &page, |reply| match reply {
             ViewReply::Page(part) => Ok((part, Withheld::default())),
             ViewReply::Outline(part, withheld) => Ok((part, withheld)),
@@ -238,7 +229,6 @@ impl<S: Shards> Snapshots<S> {
         shard: ShardId,
         read: ViewRead,
     ) -> Result<ViewReply, Error> {
-        self.check_protocol()?;
         let query = Query::View(AttemptId(snapshot.into()), Box::new(read));
         let reply = match self
             .shards

@@ -12,13 +12,7 @@ use trandb_trace::{Instrument as _, Stage};
 
 use super::id;
 use crate::{
-    Shards,
-    error::Error,
-    protocol,
-    shards::{ShardError, speaks},
-    sync,
-    transactions::TransactionContext,
-    watch,
+    Shards, error::Error, shards::ShardError, sync, transactions::TransactionContext, watch,
 };
 
 /// Longest wait for a release before a lock is requested again.
@@ -125,14 +119,8 @@ impl<'a, S: Shards> Round<'a, S> {
     }
 
     fn lock_step(&self, prefix: &str) -> ViewStep {
-        let prefix = prefix.to_owned();
-        if speaks(self.shards, protocol::KEPT_KEYS) {
-            let since = self.since;
-            ViewStep::LockWithAge { prefix, since }
-        } else {
-            let since = self.began;
-            ViewStep::Lock { prefix, since }
-        }
+        let (prefix, since) = (prefix.to_owned(), self.since);
+        ViewStep::LockWithAge { prefix, since }
     }
 
     async fn lock(&self, shard: ShardId, prefix: &str) -> Result<(), Error> {

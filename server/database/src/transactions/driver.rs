@@ -301,7 +301,7 @@ impl<S: Shards> Driver<S> {
             Lane::Gate => coordinator.choose_highest_home(),
             Lane::Queue if self.place.is_none() => {
                 let waiter = coordinator.waiter(context.new_attempt_id());
-                self.place = QueuePlace::new(shards, context, waiter);
+                self.place = Some(Box::new(QueuePlace::new(shards, context, waiter)));
             }
             Lane::Direct | Lane::Queue => {}
         }

@@ -51,9 +51,9 @@ use trandb_common::{
 };
 use trandb_engine::{
     ClaimRefusal, Command, FailedCheck, FailedPredicate, Forget, HomeDecision, Input, Layout,
-    LockMode, Mutation, MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal,
-    Reply, Resolve, ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction,
-    TransactionOutcome, TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
+    LockMode, MutationError, NotCommittedReason, OptimisticRead, RangeResults, Refusal, Reply,
+    Resolve, ResolveScope, ShardId, SizeCheck, Slot, Ticket, Transaction, TransactionOutcome,
+    TransactionStatus, ValidTransaction, VersionedValue, Waiter, route,
 };
 use trandb_trace::Instrument as _;
 
@@ -68,8 +68,7 @@ use self::{
 };
 use crate::{
     Shards,
-    protocol::{self, operations_added_in},
-    shards::{ShardError, ShardQueries as _, in_one_layout, speaks},
+    shards::{ShardError, ShardQueries as _, has_claims, in_one_layout},
     sync::{AtomicU64, Instant},
     task,
 };
@@ -111,18 +110,8 @@ pub enum Error {
         /// The index among the [ranges](trandb_common::predicate::Predicates::ranges).
         range: usize,
     },
-    /// Not committed: the cluster's protocol has no conditions and ranges yet.
-    NoPredicates,
     /// Not committed: the claims exclude it.
     Claim(ClaimRefusal),
-    /// Not committed: the cluster's protocol has no claims yet.
-    NoClaims,
-    /// Not committed: the cluster's protocol has no sessions yet.
-    NoSessions,
-    /// The cluster's protocol has no held times to live yet.
-    NoHolds,
-    /// Not committed: the cluster's protocol has no puts that keep the expiry yet.
-    NoKeepingPuts,
     /// Not committed: the reads would return more than
     /// [`TRANSACTION_BYTES_MAX`](trandb_common::limits::TRANSACTION_BYTES_MAX).
     TooMuchRead {
@@ -136,7 +125,7 @@ pub enum Error {
         /// The reason.
         error: MutationError,
     },
-    /// Not committed: the cluster's protocol lacks one of its operations.
+    /// Not committed: the cluster's protocol has no claims yet.
     ProtocolTooOld,
     /// Not committed: another transaction has the same id.
     IdReused,
@@ -246,42 +235,14 @@ impl<S: Shards> Transactions<S> {
         mut spec: TransactionSpec,
         mut refusal: Option<Input>,
     ) -> Result<Committed, Error> {
-        match operations_added_in(spec.body.operations()) {
-            Some(version) if speaks(&*self.shards, version) => {}
-            Some(_)
-                if spec
-                    .body
-                    .operations()
-                    .writes
-                    .iter()
-                    .any(Mutation::keeps_ttl) =>
-            {
-                return Err(Error::NoKeepingPuts);
-            }
-            Some(protocol::TRUE_TTLS) => return Err(Error::NoHolds),
-            Some(_) => return Err(Error::ProtocolTooOld),
-            None => {}
+        let predicates = spec.body.predicates();
+        if predicates.is_some_and(|all| all.claim().is_some()) && !has_claims(&*self.shards) {
+            return Err(Error::ProtocolTooOld);
         }
-        let has_claim = spec
-            .body
-            .predicates()
-            .is_some_and(|all| all.claim().is_some());
-        if has_claim && !speaks(&*self.shards, protocol::CLAIMS) {
-            return Err(Error::NoClaims);
+        if predicates.is_some() || spec.id.is_some() {
+            spec.body = spec.body.retaining_results();
         }
-        let has_sessions = spec.body.predicates().is_some_and(|all| all.has_sessions());
-        if has_sessions && !speaks(&*self.shards, protocol::SESSIONS) {
-            return Err(Error::NoSessions);
-        }
-        let has_predicates = spec.body.predicates().is_some();
-        if has_predicates || spec.id.is_some() {
-            match speaks(&*self.shards, protocol::PREDICATES) {
-                true => spec.body = spec.body.retaining_results(),
-                false if has_predicates => return Err(Error::NoPredicates),
-                false => {}
-            }
-        }
-        if spec.id.is_some() && speaks(&*self.shards, protocol::NODE_BUDGETS) {
+        if spec.id.is_some() {
             spec.body = spec.body.noting_outcome();
         }
         let now = self.context.now();
@@ -306,9 +267,7 @@ impl<S: Shards> Transactions<S> {
             retain_outcome: spec.id.is_some(),
             body: spec.body,
         };
-        let may_skip_log = spec.id.is_none()
-            && refusal.is_none()
-            && speaks(&*self.shards, protocol::OPTIMISTIC_READS);
+        let may_skip_log = spec.id.is_none() && refusal.is_none();
         let layout = self.shards.layout();
         let read = may_skip_log.then(|| OptimisticRead::new(&transaction.body, layout));
         match read.flatten() {
@@ -382,15 +341,15 @@ impl<S: Shards> Transactions<S> {
     }
 
     /// Enters the lock queue for a plain read or write, so that no further transaction locks `key` before it.
-    pub(crate) async fn enqueue(&self, key: &Key, mode: LockMode) -> Option<Box<QueuePlace<S>>> {
+    pub(crate) async fn enqueue(&self, key: &Key, mode: LockMode) -> QueuePlace<S> {
         let ticket = Ticket {
             since: self.context.now(),
             attempt: self.context.new_attempt_id(),
         };
         let waiter = Waiter::for_key(ticket, route(key, self.shards.layout()), key.clone(), mode);
-        let mut place = QueuePlace::new(&self.shards, &self.context, waiter)?;
+        let mut place = QueuePlace::new(&self.shards, &self.context, waiter);
         place.maintain().await;
-        Some(place)
+        place
     }
 
     /// See [`Database::transaction_status`](crate::Database::transaction_status).

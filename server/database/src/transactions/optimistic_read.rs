@@ -15,11 +15,7 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use super::services::Services;
-use crate::{
-    Shards, protocol,
-    shards::{ShardError, speaks},
-    sync,
-};
+use crate::{Shards, shards::ShardError, sync};
 
 /// The tries of one call, and the most waits between tries.
 const TRIES_MAX: usize = 3;
@@ -107,9 +103,6 @@ impl<S: Shards> Services<S> {
 
     /// Observes this process's copies of the shards.
     fn peek(&self, read: &OptimisticRead) -> Option<Vec<Observation>> {
-        if !speaks(&*self.shards, protocol::LEADER_IS_NEWEST) {
-            return None;
-        }
         let peek = |(shard, query)| observation(self.shards.peek(shard, &query)?)?.ok();
         read.observe(self.context.now())
             .into_iter()
@@ -125,15 +118,7 @@ impl<S: Shards> Services<S> {
     ) -> Result<TransactionOutcome, Failure> {
         let now = self.context.now();
         let of_keys = self.ask(read.observe(now), observation);
-        let range_queries = if speaks(&*self.shards, protocol::OUTLINES) {
-            read.outline_ranges(now)
-        } else {
-            read.observe_ranges(now)
-        };
-        let outlines = self.ask(range_queries, |reply| match reply {
-            QueryReply::ObserveRanges(observed) => {
-                Some(observed.map(|it| (it, Withheld::default())))
-            }
+        let outlines = self.ask(read.outline_ranges(now), |reply| match reply {
             QueryReply::OutlineRanges(observed, withheld) => {
                 Some(observed.map(|it| (it, withheld)))
             }

@@ -8,12 +8,7 @@ use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{Query, QueryReply, ShardId, Waiter};
 
 use super::TransactionContext;
-use crate::{
-    Shards, protocol,
-    shards::{ShardError, speaks},
-    sync::Instant,
-    task,
-};
+use crate::{Shards, shards::ShardError, sync::Instant, task};
 
 /// The longest time between two queries. The end of a lifetime wakes nobody.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,19 +21,12 @@ pub(crate) struct QueuePlace<S: Shards> {
 }
 
 impl<S: Shards> QueuePlace<S> {
-    /// Returns `None` if the cluster has no lock queues yet.
-    pub(super) fn new(
-        shards: &Arc<S>,
-        context: &Arc<TransactionContext>,
-        waiter: Waiter,
-    ) -> Option<Box<Self>> {
-        speaks(&**shards, protocol::LOCK_QUEUES).then(|| {
-            Box::new(Self {
-                shards: Arc::clone(shards),
-                context: Arc::clone(context),
-                waiter,
-            })
-        })
+    pub(super) fn new(shards: &Arc<S>, context: &Arc<TransactionContext>, waiter: Waiter) -> Self {
+        Self {
+            shards: Arc::clone(shards),
+            context: Arc::clone(context),
+            waiter,
+        }
     }
 
     /// Sends the commands that are due. If a shard refuses one, the request only lacks its priority there.

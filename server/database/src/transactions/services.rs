@@ -15,12 +15,7 @@ use super::{
     hot_keys::HotKeys,
     pending_forgets::{Added, FORGET_DELAY, PendingForgets},
 };
-use crate::{
-    Shards, protocol,
-    shards::{ShardQueries as _, speaks},
-    sync::Instant,
-    task,
-};
+use crate::{Shards, shards::ShardQueries as _, sync::Instant, task};
 
 /// The services that a driver needs besides its state machine.
 #[derive(Debug)]
@@ -43,12 +38,11 @@ impl<S: Shards> Services<S> {
         }
     }
 
-    /// The mechanisms against contention that the shards now offer to `body`.
+    /// The mechanisms against contention that the shards offer to `body`.
     pub(super) fn mechanisms(&self, body: &ValidTransaction) -> Mechanisms {
         Mechanisms {
             gates: self.has_gates_for(body),
             precheck: self.can_precheck(body),
-            lock_queues: speaks(&*self.shards, protocol::LOCK_QUEUES),
         }
     }
 
@@ -62,7 +56,7 @@ impl<S: Shards> Services<S> {
 
     /// Whether the commands of `body` can go through gates.
     fn has_gates_for(&self, body: &ValidTransaction) -> bool {
-        self.shards.is_replicated() && body.suits_gates() && speaks(&*self.shards, protocol::GATES)
+        self.shards.is_replicated() && body.suits_gates()
     }
 
     /// Whether `body` is likely to meet other transactions.
@@ -81,9 +75,7 @@ impl<S: Shards> Services<S> {
 
     /// Whether the shards can run a precheck of `body`, and it costs less than an attempt.
     fn can_precheck(&self, body: &ValidTransaction) -> bool {
-        self.shards.is_replicated()
-            && Precheck::covers(body)
-            && speaks(&*self.shards, protocol::OPTIMISTIC_READS)
+        self.shards.is_replicated() && Precheck::covers(body)
     }
 
     /// Whether this process's copy of a shard shows that a check of `body` fails.

@@ -5,7 +5,7 @@ use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{Input, PartSize, QueryReply, SizeCheck};
 
 use super::services::Services;
-use crate::{Shards, protocol, shards::speaks, sync::Instant};
+use crate::{Shards, sync::Instant};
 
 /// The shards that are asked at the same time.
 const QUERIES_MAX: usize = 8;
@@ -13,7 +13,7 @@ const QUERIES_MAX: usize = 8;
 impl<S: Shards> Services<S> {
     /// Returns the input that ends a transaction, if it is far too large. Returns `None` if a shard cannot tell.
     pub(super) async fn check_size(&self, check: &SizeCheck) -> Option<Input> {
-        if !speaks(&*self.shards, protocol::NODE_BUDGETS) || self.seems_to_fit(check) {
+        if self.seems_to_fit(check) {
             return None;
         }
         let (queries, deadline) = (check.queries(), Instant::now() + LOCK_WAIT_MAX);

@@ -15,10 +15,7 @@ use trandb_engine::{
 };
 
 use super::{WatchError, logs, read_ahead::ReadAhead};
-use crate::{
-    Shards, protocol,
-    shards::{in_one_layout, speaks},
-};
+use crate::{Shards, shards::in_one_layout};
 
 /// The time between two rounds of queries.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -46,8 +43,8 @@ pub(super) struct CopyTimes {
     prefix: String,
     /// Whether the watch needs only the shard of its partition.
     is_of_partition: bool,
-    /// The greatest lag of a shard's steady time behind log time, in milliseconds. `None` while the protocol
-    /// lacks its query.
+    /// The greatest lag of a shard's steady time behind log time, in milliseconds. `None` until the shards
+    /// have told it.
     skipped_ms: Option<u64>,
     asked_at: Instant,
     /// The log time at which the last complete round began.
@@ -102,7 +99,7 @@ impl CopyTimes {
         shards: &impl Shards,
         now: LogTime,
     ) -> Result<(), WatchError> {
-        if self.asked_at.elapsed() >= INTERVAL && speaks(shards, protocol::TRUE_TTLS) {
+        if self.asked_at.elapsed() >= INTERVAL {
             self.asked_at = Instant::now();
             let only = self.only_shard(shards);
             self.skipped_ms = skipped_ms(shards, only).await?;
@@ -178,9 +175,6 @@ async fn skipped_ms(
     shards: &impl Shards,
     only: Option<ShardId>,
 ) -> Result<Option<u64>, WatchError> {
-    if !speaks(shards, protocol::TRUE_TTLS) {
-        return Ok(None);
-    }
     let of_one = |shard| async move {
         match logs::query(shards, shard, Query::SkippedTime).await? {
             QueryReply::SkippedTime(skipped) => Ok(skipped),

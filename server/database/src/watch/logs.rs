@@ -14,8 +14,8 @@ use trandb_engine::{
 
 use super::WatchError;
 use crate::{
-    Shards, protocol,
-    shards::{ShardQueries as _, in_one_layout, speaks},
+    Shards,
+    shards::{ShardQueries as _, in_one_layout},
     sync::Instant,
 };
 
@@ -113,7 +113,6 @@ pub(super) async fn read_round(
     merger: &mut ChangeMerger,
     prefixes: Option<&Prefixes>,
 ) -> Result<(), WatchError> {
-    let prefixes = prefixes.filter(|_| speaks(shards, protocol::FILTERED_CHANGES));
     let (pages, links) = loop {
         let layout = shards.layout();
         // A recovery has undone a split.

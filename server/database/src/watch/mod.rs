@@ -38,7 +38,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{sync::Semaphore, time::timeout};
 use trandb_common::limits::FULL_WATCHES_MAX;
-use trandb_engine::{Cursor, CursorExpired, ListQuery, ShardId};
+use trandb_engine::{Cursor, CursorExpired, ShardId};
 
 pub(crate) use self::{
     event::present_keys_event,
@@ -53,9 +53,7 @@ pub use self::{
 use self::{feeds::Feeds, read_ahead::ReadAhead};
 use crate::{
     Shards,
-    commit_barrier::await_commits,
-    protocol,
-    shards::{ShardError, in_one_layout, speaks},
+    shards::{ShardError, in_one_layout},
     transactions::TransactionContext,
 };
 
@@ -134,11 +132,6 @@ impl<S: Shards> Watches<S> {
         Ok(Watcher::new(Arc::clone(&self.feeds), feed, selection, None))
     }
 
-    /// Whether the cluster has full watches yet.
-    pub fn supports_full(&self) -> bool {
-        speaks(&*self.shards, protocol::FULL_CHANGES)
-    }
-
     /// Like [`begin`](Self::begin), for a full watch. `wall_clock` returns the time in milliseconds since 1970.
     /// Returns `None` if this process has [`FULL_WATCHES_MAX`] of them.
     pub async fn begin_full(
@@ -193,11 +186,6 @@ impl<S: Shards> Watches<S> {
             .await?;
         watcher.skip_to_present();
         partition::await_skipped_votes(&*self.shards, only, selection.text()).await?;
-        if !speaks(&*self.shards, protocol::CURRENT_RANGES) {
-            // A listing at a node of an older release would miss the unfinalized commits before the cursor.
-            let range = ListQuery::new(selection.text(), 0);
-            await_commits(&*self.shards, &range, BEGIN_TIMEOUT).await?;
-        }
         Ok(watcher)
     }
 

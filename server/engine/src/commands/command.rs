@@ -9,9 +9,9 @@ use super::encoded::Encoded;
 #[cfg(doc)]
 use crate::Reply;
 use crate::{
-    AttemptId, Check, Condition, Decision, Digest, Extension, FailedCheck, LockRequest, LogTime,
-    Mutation, NodeRoom, OutcomeNote, PartVersions, SessionCommand, ShardId, SplitCommand, Stamp,
-    Ticket, TransactionId, TransactionOps, VersionedValue, ViewCommand,
+    Annotation, AttemptId, Check, Condition, Decision, Digest, Extension, FailedCheck, LockRequest,
+    LogTime, Mutation, NodeRoom, OutcomeNote, PartVersions, SessionCommand, ShardId, SplitCommand,
+    Stamp, Ticket, TransactionId, TransactionOps, VersionedValue, ViewCommand,
 };
 
 /// A command that changes a shard.
@@ -37,7 +37,7 @@ pub enum Command {
     Prepare(Box<Prepare>),
     /// Home: the commit point.
     Commit(Box<Commit>),
-    /// [`Resolve`](Self::Resolve) as in older logs and clusters: every abort may use the reserve for
+    /// [`Resolve`](Self::Resolve) as in older logs: every abort may use the reserve for
     /// short-lived records.
     LegacyResolve(Resolve),
     /// Participant: carries out the home's decision.
@@ -120,6 +120,8 @@ pub enum Command {
     /// A `Commit` or a `Resolve`, with a note for the record of its outcome. The reply to a repeat has the
     /// [failure](crate::ReplyExtension::Failure) of the first copy.
     Noted(Box<OutcomeNote>, Box<Command>),
+    /// Another command, with optional fields.
+    Annotated(Box<[Annotation]>, Box<Command>),
 }
 
 /// A sequence of commands, with the properties that a leader needs to admit and log it.
@@ -196,7 +198,9 @@ impl Command {
         match self {
             Self::Put { key, .. } | Self::Delete { key, .. } => Some(key),
             Self::Write(write) => Some(write.mutation.key()),
-            Self::Stamped(_, command) | Self::Steady(_, command) => command.key(),
+            Self::Stamped(_, command) | Self::Steady(_, command) | Self::Annotated(_, command) => {
+                command.key()
+            }
             _ => None,
         }
     }
@@ -223,6 +227,10 @@ impl Command {
             | Self::LogFullChanges { now, .. }
             | Self::LogChangesAndDeadlines { now, .. } => Some(*now),
             Self::Stamped(stamp, command) => command.time().max(Some((*stamp).into())),
+            Self::Annotated(annotations, command) => {
+                let times = annotations.iter().filter_map(|it| it.time());
+                times.chain(command.time()).max()
+            }
             Self::Steady(_, command)
             | Self::Extended(_, command)
             | Self::Accounted(_, command)
@@ -258,7 +266,8 @@ impl Command {
             | Self::Steady(_, command)
             | Self::Extended(_, command)
             | Self::Accounted(_, command)
-            | Self::Noted(_, command) => command.spans_shards(),
+            | Self::Noted(_, command)
+            | Self::Annotated(_, command) => command.spans_shards(),
             Self::Batch(batch) => batch.spans_shards,
         }
     }
@@ -320,7 +329,8 @@ impl Command {
             Self::Stamped(_, command)
             | Self::Steady(_, command)
             | Self::Accounted(_, command)
-            | Self::Noted(_, command) => command.extension(),
+            | Self::Noted(_, command)
+            | Self::Annotated(_, command) => command.extension(),
             _ => None,
         }
     }
@@ -332,7 +342,8 @@ impl Command {
             | Self::Steady(_, command)
             | Self::Extended(_, command)
             | Self::Accounted(_, command)
-            | Self::Noted(_, command) => command.unstamped(),
+            | Self::Noted(_, command)
+            | Self::Annotated(_, command) => command.unstamped(),
             command => command,
         }
     }

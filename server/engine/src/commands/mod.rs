@@ -1,5 +1,6 @@
 //! The messages of a shard: its commands, queries and replies. They are plain data, which logs and networks carry.
 
+pub(super) mod annotation;
 pub(super) mod batch;
 pub(super) mod claim_refusal;
 pub(super) mod command;

@@ -9,9 +9,9 @@
 //! | | any other start | direct | no |
 //! | direct | first or second retry, with gates | gate | no: the gate does the waiting |
 //! | gate | first or second retry, with gates | gate | yes |
-//! | direct, gate | third or later retry, with lock queues | queue | no: the queue does the waiting |
+//! | direct, gate | third or later retry | queue | no: the queue does the waiting |
 //! | queue | any retry | queue | yes: the attempt has failed in spite of its turn |
-//! | direct, gate | any other retry | direct | yes |
+//! | direct | first or second retry, without gates | direct | yes |
 //!
 //! A [`Precheck`](crate::Precheck), where there is one, comes before each retry. It comes before the first attempt
 //! only if a check already seems to fail.
@@ -42,15 +42,13 @@ pub enum Lane {
     Queue,
 }
 
-/// The mechanisms that the shards offer to one transaction. They may change between its attempts, in an upgrade.
+/// The mechanisms that the shards offer to one transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mechanisms {
     /// Its commands can go through gates.
     pub gates: bool,
     /// Queries can test its checks, and cost less than an attempt.
     pub precheck: bool,
-    /// The shards have lock queues.
-    pub lock_queues: bool,
 }
 
 /// A process's hints about a transaction's keys before the first attempt. They may be out of date.
@@ -120,11 +118,10 @@ impl ContentionPolicy {
     pub fn retry(&mut self, mechanisms: Mechanisms, random: u64) -> AttemptPlan {
         self.retries = self.retries.saturating_add(1);
         let is_early = self.retries < QUEUE_AFTER_TRIES;
-        let lane = match self.lane {
-            Lane::Queue => Lane::Queue,
-            _ if is_early && mechanisms.gates => Lane::Gate,
-            _ if !is_early && mechanisms.lock_queues => Lane::Queue,
-            _ => Lane::Direct,
+        let lane = match (is_early, mechanisms.gates) {
+            (true, true) => Lane::Gate,
+            (true, false) => Lane::Direct,
+            (false, _) => Lane::Queue,
         };
         let begins_to_wait_in_lane = lane != self.lane && lane != Lane::Direct;
         self.lane = lane;
@@ -160,16 +157,10 @@ mod tests {
     const CLUSTER: Mechanisms = Mechanisms {
         gates: true,
         precheck: true,
-        lock_queues: true,
     };
     const SINGLE_SERVER: Mechanisms = Mechanisms {
         gates: false,
         precheck: false,
-        lock_queues: true,
-    };
-    const NONE: Mechanisms = Mechanisms {
-        lock_queues: false,
-        ..SINGLE_SERVER
     };
 
     fn start(mechanisms: Mechanisms, has_hot_keys: bool) -> (ContentionPolicy, AttemptPlan) {
@@ -181,9 +172,9 @@ mod tests {
     }
 
     /// Returns the lane of each attempt, and whether a backoff precedes it.
-    fn attempts(has_hot_keys: bool, mechanisms: [Mechanisms; 5]) -> Vec<(Lane, bool)> {
-        let (mut policy, first) = start(mechanisms[0], has_hot_keys);
-        let retries = mechanisms[1..].iter().map(|&now| policy.retry(now, 0));
+    fn attempts(has_hot_keys: bool, mechanisms: Mechanisms) -> Vec<(Lane, bool)> {
+        let (mut policy, first) = start(mechanisms, has_hot_keys);
+        let retries = (0..4).map(|_| policy.retry(mechanisms, 0));
         let plans = [first].into_iter().chain(retries);
         plans
             .map(|plan| (plan.lane, plan.backoff.is_some()))
@@ -193,7 +184,7 @@ mod tests {
     #[test]
     fn lanes_follow_the_table() {
         assert_eq!(
-            attempts(false, [CLUSTER; 5]),
+            attempts(false, CLUSTER),
             [
                 (Direct, false),
                 (Gate, false),
@@ -203,7 +194,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            attempts(true, [CLUSTER; 5]),
+            attempts(true, CLUSTER),
             [
                 (Gate, false),
                 (Gate, true),
@@ -213,35 +204,11 @@ mod tests {
             ]
         );
         assert_eq!(
-            attempts(true, [SINGLE_SERVER; 5]),
+            attempts(true, SINGLE_SERVER),
             [
                 (Direct, false),
                 (Direct, true),
                 (Direct, true),
-                (Queue, false),
-                (Queue, true)
-            ]
-        );
-    }
-
-    #[test]
-    fn lanes_follow_mechanisms_that_change() {
-        assert_eq!(
-            attempts(true, [NONE, NONE, NONE, NONE, CLUSTER]),
-            [
-                (Direct, false),
-                (Direct, true),
-                (Direct, true),
-                (Direct, true),
-                (Queue, false)
-            ]
-        );
-        assert_eq!(
-            attempts(true, [CLUSTER, NONE, CLUSTER, CLUSTER, NONE]),
-            [
-                (Gate, false),
-                (Direct, true),
-                (Gate, false),
                 (Queue, false),
                 (Queue, true)
             ]
@@ -269,13 +236,13 @@ mod tests {
 
     #[test]
     fn backoff_doubles_to_its_limit_and_jitter_adds_at_most_as_much() {
-        let (mut policy, _) = start(NONE, false);
+        let (mut policy, _) = start(SINGLE_SERVER, false);
         for wait_ms in [1, 2, 4, 8, 16, 32].into_iter().chain([50; 40]) {
+            policy.retry(SINGLE_SERVER, 0);
             let wait = Duration::from_millis(wait_ms);
-            let backoff = |random| policy.clone().retry(NONE, random).backoff.unwrap();
+            let backoff = |random| policy.backoff(random);
             assert_eq!(backoff(wait_ms * 1_000), Backoff { wait, jitter: wait });
             assert_eq!(backoff(wait_ms * 1_000 + 1).jitter, Duration::ZERO);
-            policy.retry(NONE, 0);
         }
     }
 

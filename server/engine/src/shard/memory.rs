@@ -76,8 +76,7 @@ impl Shard {
             + self.snapshot_bytes()
     }
 
-    /// The memory that packing small entries saves, in bytes. Nodes of releases before version 10 of the protocol
-    /// count it as used.
+    /// The memory that packing small entries saves, in bytes.
     pub fn packing_savings(&self) -> u64 {
         self.entries.packing_savings()
     }
@@ -99,6 +98,7 @@ impl Shard {
             Command::Stamped(_, command)
             | Command::Steady(_, command)
             | Command::Accounted(_, command)
+            | Command::Annotated(_, command)
             | Command::Noted(_, command) => Self::growth_max(command),
             Command::Extended(extension, command) => match &**command {
                 Command::Prepare(_) => {

@@ -141,7 +141,7 @@ impl ValidTransaction {
     }
 
     /// Replaces the checks of a [deletion](Self::deleting): each shard skips the keys that have left `session`. The
-    /// deletion then cannot conflict. It needs shards of protocol version 12.
+    /// deletion then cannot conflict.
     #[must_use]
     pub fn limited_to(mut self, session: SessionId) -> Self {
         let limit = KeyCondition::new(0, session.key(), ValueTest::OnlyKeysOf(session));

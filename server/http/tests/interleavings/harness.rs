@@ -265,9 +265,6 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
         | Error::DiskFull
         | Error::Inapplicable(_)
         | Error::ProtocolTooOld
-        | Error::NoSessionTtls
-        | Error::NoKeepingPuts
-        | Error::NoFolders
         | Error::ShardUnavailable
         | Error::Unknown => None,
         Error::PreconditionFailed(current) => Some(KvAction::ConditionFailed {

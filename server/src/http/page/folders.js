@@ -48,13 +48,9 @@ function compareRows({ path: a }, { path: b }) {
  * @returns {Promise<Page>}
  */
 export async function listPage({ prefix, start }, signal) {
-  const flat = Object.entries({ prefix, limit: ROWS_PER_PAGE + 1, ...(start !== null && { start }) });
-  const query = [...flat, ["delimiter", "/"], ["delimiter", ":"]];
-  const { keys, folders = [], next } = await readRange("/keys", query, signal).catch((error) => {
-    if (error.reason !== "protocol_too_old") throw error;
-    // A cluster in an upgrade shows its keys without folders.
-    return readRange("/keys", flat, signal);
-  });
+  const page = Object.entries({ prefix, limit: ROWS_PER_PAGE + 1, ...(start !== null && { start }) });
+  const query = [...page, ["delimiter", "/"], ["delimiter", ":"]];
+  const { keys, folders = [], next } = await readRange("/keys", query, signal);
   const rows = [
     ...keys.map(({ key, size, ttl }) => ({ path: key, isFolder: false, keys: 1, bytes: size, precision: "exact", expiresAt: expiryOf(ttl) })),
     ...folders.map((path) => ({ path, isFolder: true, keys: 0, bytes: 0, precision: "at least", expiresAt: null })),

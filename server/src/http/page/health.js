@@ -21,13 +21,11 @@ function replicationOf(group, cluster) {
   replicas.sort((a, b) => (a.name < b.name ? -1 : 1));
   const up = replicas.filter(({ isUp }) => isUp).length;
   const lag = Math.max(group.lag, ...replicas.map((replica) => replica.lag));
-  // Before version 7 of the protocol, a node without a replica only guesses the leader.
-  const isGuess = isRemote && cluster.protocol_version < 7;
-  const hasLeader = !isGuess && group.leader !== null;
+  const hasLeader = group.leader !== null;
   const [, tone, state] = [
     [cluster.fingerprints?.some(({ shard, diverged }) => diverged && shard === group.shard), "problem", "diverged"],
     [!hasLeader && replicas.length > 0 && up * 2 <= replicas.length, "problem", "no majority"],
-    [!hasLeader && !isGuess, "problem", "no leader"],
+    [!hasLeader, "problem", "no leader"],
     [lag > LAG_ENTRIES_MAX, "warning", "lagging"],
     [up < replicas.length, "warning", `${up} of ${replicas.length} up`],
     [group.changing, "blue", "moving"],

@@ -98,8 +98,7 @@ fn node_without_replica_finds_new_leader() {
     }
 }
 
-/// Two nodes have no replica, so one of them still has none when the crashed leader has been replaced. Without
-/// health reports only its failed requests tell it to search again.
+/// Two nodes have no replica, so one of them still has none when the crashed leader has been replaced.
 #[test]
 fn node_without_replica_forgets_a_leader_that_stays_down() {
     for seed in SEEDS {
@@ -108,7 +107,6 @@ fn node_without_replica_forgets_a_leader_that_stays_down() {
             founders: 5,
             shards: 1,
             faults: vec![(3_500, Fault::CrashLeader { back_ms: 7_000 })],
-            first_host_offers: trandb_cluster::protocol::READ_LEASES,
             faults_end_ms: 10_000,
             ..Plan::fault_free(seed)
         };

@@ -95,27 +95,6 @@ fn a_cluster_shrinks_to_one_node() {
     }
 }
 
-/// Before protocol 7 the map has no departing nodes. A removed node must find out by itself that its vote is needed.
-#[test]
-fn removed_node_of_protocol_6_stays_until_its_votes_have_moved() {
-    for seed in 1..6 {
-        let plan = Plan {
-            first_host_offers: trandb_cluster::protocol::READ_LEASES,
-            removals: vec![(3_000, 2, None), (6_000, 3, None)],
-            faults: vec![(5_500, Fault::Latency { max_ms: 150 })],
-            shards: 6,
-            faults_end_ms: 12_000,
-            ..Plan::fault_free(seed)
-        };
-        let outcome = run_without_violation(&plan);
-        assert_eq!(outcome.counts.removed, 2, "{:?}", outcome.counts);
-        assert!(
-            outcome.last_written[&1] > Duration::from_secs(11),
-            "{outcome:?}"
-        );
-    }
-}
-
 /// The two remaining voters would have no majority, so the removed node must keep its votes until
 /// the crashed one is replaced.
 #[test]
@@ -330,7 +309,7 @@ fn ready_node_serves_a_shard_that_it_receives() {
 #[test]
 fn version_waits_for_a_removed_voter() {
     run_with_snapshots(&Plan {
-        first_host_offers: trandb_cluster::protocol::READ_LEASES,
+        first_host_offers: trandb_cluster::protocol::SUPPORTED.oldest,
         ..slow_removal()
     });
 }

@@ -124,7 +124,7 @@ async fn full_budget_of_a_follower_refuses_outcomes_and_is_a_problem() {
     assert!(add(database, 0).await.is_ok(), "a repeat");
 
     let receipt = |number: u128| database.receipt(TransactionId(number), &key(&number.to_string()));
-    database.hand_back((0..30).filter_map(receipt));
+    database.hand_back((0..30).map(receipt));
     database.run_resolver_once().await;
     within(20, "the problem ends", || cluster.problems(1).is_empty()).await;
     assert!(add(database, 30).await.is_ok());

@@ -5,10 +5,7 @@ use std::{num::NonZeroU16, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use trandb_common::{Key, TransactionId};
-use trandb_database::{
-    protocol::{self, ProtocolVersion},
-    transactions::{Committed, Error, TransactionSpec},
-};
+use trandb_database::transactions::{Committed, Error, TransactionSpec};
 use trandb_engine::{
     AttemptId, Check, Command, Decision, Finalize, LockMode, LogTime, Mutation, Prepare, Query,
     QueryReply, Reply, Shard, ShardId, Ticket, TransactionOps, Update, ValidTransaction,
@@ -342,17 +339,6 @@ async fn backups_among_rivals_have_whole_transfers() {
         }
     })
     .await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn rivals_do_without_gates_during_an_upgrade() {
-    let before_gates = ProtocolVersion(protocol::GATES.0 - 1);
-    for is_checked in [false, true] {
-        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = before_gates);
-        let bank = Bank::open(cluster).await;
-        assert_eq!(bank.compete(&[0, 1, 2], is_checked).await, (120, 0));
-        assert_eq!(bank.balances(0).await, [120, -120]);
-    }
 }
 
 #[tokio::test(start_paused = true)]

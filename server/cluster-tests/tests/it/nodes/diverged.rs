@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
+use trandb_cluster::node::ExitReason;
+use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, value, within};
+use super::cluster::{Cluster, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -54,7 +55,7 @@ async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
 /// The dead nodes outlive their survivor. One of them needs a recovery, and two of them have a majority without one.
 #[tokio::test(start_paused = true)]
 async fn survivor_that_was_declared_dead_changes_nothing() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+    for version in [CLUSTER_EPOCHS, SUPPORTED.oldest] {
         for (returning, dead) in [
             (&[SECOND][..], &[FIRST, BYSTANDER][..]),
             (&[BYSTANDER, SECOND], &[FIRST]),
@@ -81,9 +82,71 @@ async fn survivor_that_was_declared_dead_changes_nothing() {
     }
 }
 
+/// The dead nodes outlive their survivor, and no operator repeats the recovery. Whatever they do meanwhile, the start of
+/// the survivor undoes none of their writes.
+#[tokio::test(start_paused = true)]
+async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
+    // These variants have each pair of circumstances, with and without each other.
+    for variant in [0b0000, 0b0111, 0b1011, 0b1101, 0b1110] {
+        let [is_held, is_removed, is_replaced, has_moved] =
+            [1, 2, 4, 8].map(|bit| variant & bit != 0);
+        let version = if is_held {
+            SUPPORTED.oldest
+        } else {
+            SUPPORTED.newest
+        };
+        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+        let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+        cluster.crash(&[BYSTANDER, SECOND]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        cluster.crash(&[FIRST]);
+        cluster.join(BYSTANDER).await;
+        cluster.join(SECOND).await;
+        cluster.write(SECOND, "k", "second").await;
+        if is_removed {
+            cluster.remove(SECOND, FIRST).await;
+        }
+        if is_replaced {
+            let new = cluster.add();
+            cluster.machines[new].config.info.name = name(FIRST);
+            cluster.join(new).await;
+        }
+        if has_moved {
+            "moved:8081".clone_into(&mut cluster.machines[FIRST].config.info.peer_addr);
+        }
+
+        for is_alone in [false, true] {
+            if is_alone {
+                cluster.crash(&[BYSTANDER, SECOND]);
+            }
+            cluster.start(FIRST);
+            sleep(Duration::from_secs(4)).await;
+            let reason = cluster.exit_reason(FIRST);
+            assert_eq!(reason, Some(ExitReason::Overtaken), "variant {variant}");
+            cluster.crash(&[FIRST]);
+        }
+        cluster.join(BYSTANDER).await;
+        cluster.join(SECOND).await;
+        assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
+        cluster.crash(&[BYSTANDER, SECOND]);
+    }
+}
+
+/// One dead node alone serves nothing, so it does not keep the survivor from starting.
+#[tokio::test(start_paused = true)]
+async fn survivor_starts_beside_a_dead_node_without_a_majority() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[BYSTANDER, SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    cluster.crash(&[FIRST]);
+    cluster.join(SECOND).await;
+    cluster.join(FIRST).await;
+    assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn both_sides_of_a_broken_network_keep_their_writes() {
-    for version in [CLUSTER_EPOCHS, PARTITIONS] {
+    for version in [CLUSTER_EPOCHS, SUPPORTED.oldest] {
         let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
         let mut cluster = cluster.run().await;
         cluster.write(FIRST, "k", "common").await;

@@ -4,7 +4,6 @@ use std::{num::NonZeroU8, time::Duration};
 
 use tokio::time::sleep;
 use trandb_common::wire::cluster::MemberState;
-use trandb_database::protocol::ProtocolVersion;
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, DEAD_AFTER_SECONDS, SHARD, after, throughout, value, within};
@@ -102,39 +101,33 @@ async fn transferred_leadership_returns_after_some_seconds() {
 /// Without n3, the two remaining voters have no live majority.
 #[tokio::test(start_paused = true)]
 async fn removed_node_stays_while_its_vote_is_needed() {
-    for version in [6, 7] {
-        let cluster = Cluster::new(3).on_disks(Fsync::Always);
-        let cluster = cluster.with(|config| config.cluster.protocol = ProtocolVersion(version));
-        let mut cluster = cluster.run().await;
-        cluster.crash(&[1]);
-        cluster.remove(0, 2).await;
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[1]);
+    cluster.remove(0, 2).await;
 
-        within(3, "n3 knows it", || cluster.node(2).is_evicted()).await;
-        throughout(5, "n3 stays, and is not ready", || {
-            cluster.exit_reason(2).is_none() && !cluster.is_ready(2)
-        })
-        .await;
-        cluster.write(0, "k", "with the vote of n3").await;
-        assert_eq!(cluster.problems(0), [""; 0]);
+    within(3, "n3 knows it", || cluster.node(2).is_evicted()).await;
+    throughout(5, "n3 stays, and is not ready", || {
+        cluster.exit_reason(2).is_none() && !cluster.is_ready(2)
+    })
+    .await;
+    cluster.write(0, "k", "with the vote of n3").await;
+    assert_eq!(cluster.problems(0), [""; 0]);
 
-        cluster.crash(&[2]);
-        if version == 7 {
-            let is_named = || cluster.problems(0) == ["n3 removed_voter_down"];
-            within(5, "the problem is named", is_named).await;
-            throughout(3, "the problem lasts", is_named).await;
-        }
+    cluster.crash(&[2]);
+    let is_named = || cluster.problems(0) == ["n3 removed_voter_down"];
+    within(5, "the problem is named", is_named).await;
+    throughout(3, "the problem lasts", is_named).await;
 
-        cluster.start_all();
-        within(15, "n3 ends", || cluster.exit_reason(2).is_some()).await;
-        assert_eq!(cluster.exit_reason(2), Some(ExitReason::Removed));
-        cluster.crash(&[2]);
-        let found = cluster.read(1, "k").await;
-        assert_eq!(found.value, value("with the vote of n3"));
-        within(5, "n3 is forgotten", || {
-            cluster.status(0).departing.is_empty()
-        })
-        .await;
-    }
+    cluster.start_all();
+    within(15, "n3 ends", || cluster.exit_reason(2).is_some()).await;
+    assert_eq!(cluster.exit_reason(2), Some(ExitReason::Removed));
+    cluster.crash(&[2]);
+    let found = cluster.read(1, "k").await;
+    assert_eq!(found.value, value("with the vote of n3"));
+    within(5, "n3 is forgotten", || {
+        cluster.status(0).departing.is_empty()
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,12 +220,4 @@ async fn fewer_replicas_never_leave_a_shard_to_a_silent_node() {
         assert!(group.available && group.voters[0].len() == 1, "{group:?}");
     }
     assert_eq!(cluster.read(other, "k").await.value, value("kept"));
-}
-
-#[tokio::test(start_paused = true)]
-async fn replicas_stay_until_the_upgrade_is_complete() {
-    let cluster = Cluster::new(3).with(|config| config.cluster.protocol = ProtocolVersion(10));
-    let cluster = cluster.run().await;
-    let refused = cluster.node(0).set_replicas(NonZeroU8::MIN, after(5)).await;
-    assert_eq!(refused, Err(AdminError::NeedsUpgrade(ProtocolVersion(11))));
 }

@@ -18,7 +18,7 @@ use tokio::{
 
 use trandb_cluster::{
     ids::GroupId,
-    node::testing::first_version,
+    node::testing::needs_version_13,
     peer::{
         frame::{Decoder, Encoder, Message},
         network::{Accept, Network},
@@ -259,8 +259,7 @@ fn without_version_13(stream: DuplexStream) -> DuplexStream {
             while caller.read_buf(&mut unread).await? > 0 {
                 while let Some(mut message) = decoder.decode(&mut unread).expect("a frame") {
                     if let Message::Request { group, body, .. } = &mut message
-                        && *group == GroupId::NODE
-                        && first_version(*group, body) >= 13
+                        && needs_version_13(*group, body)
                     {
                         *body = Bytes::from_static(&[127]);
                     }

@@ -9,7 +9,6 @@ use trandb_common::{
 };
 use trandb_database::{
     Error,
-    protocol::{PARTITIONS, SPLITS},
     transactions::{Committed, TransactionSpec},
     watch::{Selection, WatchError, Watcher},
 };
@@ -424,14 +423,6 @@ async fn patterns_outlast_a_power_cut_and_reach_a_new_node() {
 
 #[tokio::test(start_paused = true)]
 async fn patterns_are_chosen_once() {
-    let old = Cluster::new(3)
-        .with(|config| config.cluster.protocol = SPLITS)
-        .run()
-        .await;
-    assert_eq!(
-        old.reshard_by(2, tenants()).await,
-        Err(AdminError::NeedsUpgrade(PARTITIONS))
-    );
     for (cluster, own) in [
         (Cluster::new(3).with_shards(2, 3), Partitioning::NONE),
         (Cluster::new(3).with_tenants(), tenants()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trandb_cluster::node::ExitReason;
-use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
+use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::Fsync;
 
 use super::{
@@ -36,6 +36,7 @@ enum Resharding {
 enum Return {
     Start,
     StartBehindBrokenLink,
+    /// Only one node starts early. A majority would keep the survivor from starting.
     StartWhileSurvivorIsDown,
     NeverStopped,
 }
@@ -95,9 +96,7 @@ async fn check_return(fate: Fate, resharding: Resharding, way: Return) {
     }
     if way == Return::StartWhileSurvivorIsDown {
         cluster.crash(&[SURVIVOR]);
-        for at in DEAD {
-            cluster.start(at);
-        }
+        cluster.start(DEAD[0]);
         sleep(Duration::from_secs(3)).await;
     }
     cluster.network.heal();
@@ -192,7 +191,7 @@ async fn quarantine_outlasts_an_upgrade_and_a_further_recovery() {
 /// A cluster of version 12 in which all nodes know of a split.
 async fn resharded(nodes: u8) -> Cluster {
     let cluster = Cluster::new(nodes.into()).with_shards(1, nodes);
-    let cluster = cluster.with(|config| config.cluster.protocol = PARTITIONS);
+    let cluster = cluster.with(|config| config.cluster.protocol = SUPPORTED.oldest);
     let cluster = cluster.on_disks(Fsync::Always).run().await;
     assert_eq!(cluster.reshard(0, 2).await, Ok(()));
     cluster.await_shards(&ALL, 2).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_database::protocol::{CLUSTER_EPOCHS, PARTITIONS};
+use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
 use super::cluster::{Cluster, SHARD, name, put, throughout, value, within};
@@ -80,7 +80,7 @@ async fn shard_waits_for_a_silent_node_that_is_not_named() {
 }
 
 fn at_held_version(cluster: Cluster) -> Cluster {
-    cluster.with(|config| config.cluster.protocol = PARTITIONS)
+    cluster.with(|config| config.cluster.protocol = SUPPORTED.oldest)
 }
 
 /// Crashes two replicas of the shard. Returns the machines that run, and those that are dead.
@@ -102,7 +102,7 @@ async fn recovery_raises_a_held_version() {
         assert_eq!(cluster.recover(0, &[]).await, Ok(Vec::new()));
         assert_eq!(
             cluster.status(0).protocol,
-            PARTITIONS,
+            SUPPORTED.oldest,
             "nothing was recovered"
         );
 
@@ -137,7 +137,7 @@ async fn node_of_an_earlier_release_must_be_upgraded_first() {
         let map = cluster.node(asked).map().expect("a member");
         assert_eq!(
             (map.protocol(), map.cluster_epoch()),
-            (PARTITIONS, Epoch::FIRST)
+            (SUPPORTED.oldest, Epoch::FIRST)
         );
 
         cluster.network.set_earlier_release(None);

@@ -7,10 +7,7 @@ use tokio::time::sleep;
 use trandb_common::{
     Key, KeyRange, Partitioning, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
 };
-use trandb_database::{
-    protocol::{ProtocolVersion, SPLITS},
-    watch::Selection,
-};
+use trandb_database::{protocol::SUPPORTED, watch::Selection};
 use trandb_engine::{
     AttemptId, Condition, ListQuery, Query, QueryReply, Shard, ShardId, SplitStage, ViewRead,
     ViewReply,
@@ -524,17 +521,7 @@ async fn split_waits_for_full_disks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_doublings_are_accepted_and_only_after_an_upgrade() {
-    let held = |config: &mut trandb_cluster::node::Config| {
-        config.cluster.protocol = ProtocolVersion(SPLITS.0 - 1);
-    };
-    let old = Cluster::new(3).with(held).run().await;
-    assert_eq!(
-        old.reshard(0, 2).await,
-        Err(AdminError::NeedsUpgrade(SPLITS))
-    );
-    assert_eq!(old.reshard(0, 1).await, Ok(()));
-
+async fn only_doublings_are_accepted() {
     let cluster = Cluster::new(3).with_shards(3, 3).run().await;
     assert_eq!(cluster.reshard(0, 12).await, Ok(()));
     for count in [3, 4, 9] {
@@ -574,7 +561,7 @@ async fn partial_copy_needs_the_consent_to_a_loss() {
 async fn automatic_recovery_takes_no_partial_copy_at_a_held_version() {
     let cluster = Cluster::new(5).with(|config| {
         (config.cluster.protocol, config.recovery) =
-            (SPLITS, trandb_cluster::node::RecoveryMode::Auto);
+            (SUPPORTED.oldest, trandb_cluster::node::RecoveryMode::Auto);
     });
     let mut cluster = cluster.run().await;
     for number in 0..48 {

@@ -338,11 +338,8 @@ async fn large_sessions_end_one_at_a_time_and_hold_up_no_small_one() {
 }
 
 /// Closes a session of 400 keys while they leave it one by one. Returns how many have left before its end.
-async fn close_while_keys_leave(protocol: u16, leaving: usize) -> usize {
-    let cluster = Cluster::new(3).with_shards(3, 3).with(|config| {
-        (config.memory_limit, config.cluster.protocol.0) = (1 << 30, protocol);
-    });
-    let cluster = cluster.run().await;
+async fn close_while_keys_leave(leaving: usize) -> usize {
+    let cluster = Cluster::new(3).with_shards(3, 3).run().await;
     let database = &cluster.database(0).await;
     let mut session = Session::open(database, LONG_TTL).await;
     let keys: Vec<_> = (0..400).map(|number| key(&format!("k/{number}"))).collect();
@@ -367,13 +364,8 @@ async fn close_while_keys_leave(protocol: u16, leaving: usize) -> usize {
 
 #[tokio::test(start_paused = true)]
 async fn session_ends_while_its_keys_keep_leaving() {
-    let left = close_while_keys_leave(12, 360).await;
+    let left = close_while_keys_leave(360).await;
     assert!((1..60).contains(&left), "{left}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn session_of_an_older_cluster_ends_after_its_keys_have_left() {
-    assert!(close_while_keys_leave(11, 40).await > 0);
 }
 
 #[tokio::test(start_paused = true)]

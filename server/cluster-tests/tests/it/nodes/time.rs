@@ -3,27 +3,31 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trandb_engine::{Command, Condition, ListQuery, Mutation, TimedWrite, Ttl};
+use trandb_engine::{Command, Condition, ListQuery, Mutation, ReadReply, TimedWrite, Ttl};
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, SHARD, after, key, value};
 
 const TTL: Duration = Duration::from_secs(5);
 
-/// Takes a lock, lets `event` happen a second later, and checks that the lock ends, but not early.
-async fn lock_lasts(event: impl AsyncFnOnce(&mut Cluster)) {
-    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
-    let taken = Instant::now();
+async fn write_expiring(cluster: &Cluster, ttl: Duration) {
     let lock = Command::Write(Box::new(TimedWrite {
         mutation: Mutation::PutExpiring {
             key: key("lock"),
             value: value("held"),
-            ttl: Ttl::rounded_up(TTL),
+            ttl: Ttl::rounded_up(ttl),
         },
         condition: Condition::default(),
         now: cluster.node(0).clock().now(),
     }));
     let _ = cluster.execute(0, &lock).await.expect("a leader");
+}
+
+/// Takes a lock, lets `event` happen a second later, and checks that the lock ends, but not early.
+async fn lock_lasts(event: impl AsyncFnOnce(&mut Cluster)) {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    let taken = Instant::now();
+    write_expiring(&cluster, TTL).await;
     sleep(Duration::from_secs(1)).await;
     event(&mut cluster).await;
 
@@ -75,12 +79,39 @@ async fn lock_outlasts_a_restart_of_all_nodes() {
 
 #[tokio::test(start_paused = true)]
 async fn nodes_follow_the_latest_time() {
-    for version in [3, 7] {
-        let cluster = Cluster::new(3).with(|config| config.cluster.protocol.0 = version);
-        let cluster = cluster.run().await;
-        jump(&cluster);
-        let latest = cluster.node(0).clock().now();
-        sleep(Duration::from_secs(2)).await;
-        assert!((1..3).all(|at| cluster.node(at).clock().now() > latest));
+    let cluster = Cluster::new(3).run().await;
+    jump(&cluster);
+    let latest = cluster.node(0).clock().now();
+    sleep(Duration::from_secs(2)).await;
+    assert!((1..3).all(|at| cluster.node(at).clock().now() > latest));
+}
+
+/// No command follows the jumps. A read of one key carries no time, so only a jump of the leader's time counts there.
+#[tokio::test(start_paused = true)]
+async fn jump_shortens_no_time_to_live_that_a_read_shows() {
+    const LEADER: usize = 1;
+    let cluster = Cluster::new(3).run().await;
+    let (hour, began) = (Duration::from_hours(1), Instant::now());
+    write_expiring(&cluster, hour).await;
+    for (at, jump_ms) in [(0, 1_700), (LEADER, 9_000), (2, 600_000), (LEADER, 900_000)] {
+        let (clock, router) = (cluster.node(at).clock(), cluster.router(at));
+        clock.advance_to(clock.now().after(Duration::from_millis(jump_ms)));
+        let all = ListQuery {
+            now: clock.now(),
+            ..ListQuery::new("", 1)
+        };
+        let listed = router.list(SHARD, &all, after(1)).await.expect("a leader");
+        let mut shown = vec![listed[0].ttl];
+        if at == LEADER {
+            let read = router.read(SHARD, &key("lock"), after(1)).await;
+            let Ok(ReadReply::Expiring(_, deadline)) = read else {
+                panic!("{read:?}");
+            };
+            shown.push(clock.now().ttl_until(deadline));
+        }
+        let left = Ttl::rounded_up(hour.saturating_sub(began.elapsed()));
+        for ttl in shown {
+            assert_eq!(ttl, Some(left), "after {jump_ms} ms");
+        }
     }
 }

@@ -25,6 +25,9 @@ const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;
 const SYNCED: &str = "synced";
 const UNSYNCED: &str = "unsynced";
 
+/// The property of a survivor's directory whose cluster has gone on without it.
+const OVERTAKEN: &str = "overtaken";
+
 /// The data directory of a running node.
 pub(super) struct NodeDisk {
     journal: Arc<Journal>,
@@ -48,6 +51,18 @@ impl NodeDisk {
         let directory = self.journal.directory();
         if let Err(error) = directory.set_property(addresses::REFUSED_AT, addr) {
             tracing::warn!(%error, "cannot mark the data directory as a copy: do not start it again");
+        }
+    }
+
+    /// Whether an earlier start has found the node overtaken.
+    pub(super) fn is_overtaken(&self) -> bool {
+        self.journal.directory().property(OVERTAKEN).is_some()
+    }
+
+    /// Keeps the node from starting while the others are down for a moment. Blocks for the disk.
+    pub(super) fn mark_as_overtaken(&self) {
+        if let Err(error) = self.journal.directory().set_property(OVERTAKEN, "yes") {
+            tracing::warn!(%error, "cannot mark the data directory as overtaken: do not start it again");
         }
     }
 

@@ -8,11 +8,10 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use trandb_database::{clock::Clock, protocol};
+use trandb_database::clock::Clock;
 use trandb_engine::Stamp;
 
 use crate::{
-    cluster_map::ClusterMap,
     node::{
         lifecycle::Lifecycle,
         peer_request::{self, PeerRequest},
@@ -50,9 +49,7 @@ impl ClockSync {
             if !self.lifecycle.next_round(interval).await {
                 return;
             }
-            if self.groups.map(ClusterMap::protocol) >= protocol::KEY_FEATURES {
-                self.sync(round).await;
-            }
+            self.sync(round).await;
         }
     }
 

@@ -1,7 +1,6 @@
 //! The latest health reports of the other nodes: their disks, and the shards that they lead.
 //!
-//! A node thus knows the leader of a shard that it has no replica of. There are no reports before
-//! [version 7](trandb_database::protocol::HEALTH_REPORTS) of the protocol.
+//! A node thus knows the leader of a shard that it has no replica of.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,10 +9,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
-use trandb_database::{
-    clock::Clock,
-    protocol::{self, ProtocolVersion, SUPPORTED},
-};
+use trandb_database::{clock::Clock, protocol::ProtocolVersion};
 
 use super::{
     failure_detector::FailureDetector,
@@ -28,7 +25,7 @@ use crate::{
     group::Group as _,
     ids::NodeId,
     node::{
-        lifecycle::{ExitReason, Lifecycle},
+        lifecycle::Lifecycle,
         membership::{
             bootstrap_client::{BootstrapClient, member_health},
             departures,
@@ -105,17 +102,8 @@ impl Prober {
     }
 
     async fn probe(&self, targets: Vec<Address>) -> Vec<Probe> {
-        let (version, name) = (
-            self.groups.map(ClusterMap::protocol),
-            self.groups.info.name.clone(),
-        );
-        let request = if version >= protocol::OBSTACLES {
-            BootstrapRequest::ProbeWithObstacles { name }
-        } else if version >= protocol::HEALTH_REPORTS {
-            BootstrapRequest::Probe { name }
-        } else {
-            self.client.discover_request()
-        };
+        let name = self.groups.info.name.clone();
+        let request = BootstrapRequest::ProbeWithObstacles { name };
         let probes = targets.into_iter().map(async |to| {
             let (to, response) = match self.groups.addresses.locate(&to) {
                 Some(to) => {
@@ -128,9 +116,6 @@ impl Prober {
                 None => (to, None),
             };
             let (response, report) = match response {
-                Some(BootstrapResponse::Probed(response, report)) => {
-                    (Some(*response), Some(report))
-                }
                 Some(BootstrapResponse::ProbedWithObstacles(response, report, obstacles)) => (
                     Some(*response),
                     Some(HealthReport {
@@ -167,18 +152,15 @@ impl Prober {
     }
 
     async fn update_protocol(&self, probes: &[Probe]) {
-        // The version may have risen while this node was downgraded.
-        let version = self.groups.map(ClusterMap::protocol);
-        if version > SUPPORTED.newest {
-            self.lifecycle
-                .request_exit(ExitReason::UnsupportedProtocol(version));
-        }
         let offers = probes
             .iter()
             .filter_map(|probe| Some((probe.to.node, probe.own_health()?.offered_version)))
             .chain([(self.me.node, self.offered_version)])
             .collect();
-        upgrade::raise_protocol(&self.groups, &self.peers, &offers).await;
+        let updated = upgrade::update_version(&self.groups, (&self.peers, &self.client), &offers);
+        if let Err(reason) = updated.await {
+            self.lifecycle.request_exit(reason);
+        }
     }
 
     async fn retire_departed(&self) {

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::sync::watch;
 use trandb_common::Partitioning;
-use trandb_database::protocol::{self, ProtocolVersion};
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::ShardId;
 
 use super::{
@@ -89,8 +89,7 @@ pub struct GroupStatus {
     pub role: Option<Role>,
     /// The latest term that the replica knows.
     pub term: u64,
-    /// The leader, if it was active recently. Without a replica here, the node that has reported to lead;
-    /// before version 7 of the protocol, a guess.
+    /// The leader, if it was active recently. Without a replica here, the node that has reported to lead.
     pub leader: Option<NodeId>,
     /// The voters: one set, or two during a membership change.
     pub voters: Vec<BTreeSet<NodeId>>,
@@ -149,6 +148,7 @@ impl StatusReporter {
             });
         let evicted = self.groups.eviction().is_some();
         let ready = !evicted
+            && !self.groups.awaits_upgrade()
             && !self.local_health.is_stalled()
             && self.has_caught_up.load(Ordering::Relaxed)
             && has_children
@@ -344,7 +344,7 @@ fn shard_status(
         Some(local) if follows(&local) => local,
         // The replica is arriving or leaving.
         Some(local) => {
-            let remote = remote_status(groups, peers, shard, slot);
+            let remote = remote_status(groups, peers, shard);
             GroupStatus {
                 leader: remote.leader,
                 available: remote.available,
@@ -354,32 +354,21 @@ fn shard_status(
         None => GroupStatus {
             role: should_hold.then_some(Role::Learner),
             ready: !should_hold,
-            ..remote_status(groups, peers, shard, slot)
+            ..remote_status(groups, peers, shard)
         },
     }
 }
 
-/// The status of a shard as other nodes report it. Without reports it is a guess from the cluster map.
-fn remote_status(
-    groups: &Groups,
-    peers: &PeerHealth,
-    shard: ShardId,
-    slot: &ReplicaSlot<Replica>,
-) -> GroupStatus {
-    let (placement, version) = groups.map(|map| (map.placement(shard).cloned(), map.protocol()));
+/// The status of a shard as other nodes report it.
+fn remote_status(groups: &Groups, peers: &PeerHealth, shard: ShardId) -> GroupStatus {
+    let placement = groups.map(|map| map.placement(shard).cloned());
     let epoch = placement.as_ref().map_or(Epoch::FIRST, |it| it.epoch);
     // Before the leader adds this node, the map does not tell the actual voters.
     let placement = placement.filter(|placement| !placement.voters.contains(&groups.node));
-    let has_reports = version >= protocol::HEALTH_REPORTS;
     let reported = peers
         .leader(shard)
         .filter(|leader| leader.group.epoch >= epoch);
-    let leader = if has_reports {
-        reported.map(|leader| leader.node)
-    } else {
-        let responder = slot.last_responder().map(|responder| responder.node);
-        responder.or_else(|| Some(placement.as_ref()?.leader))
-    };
+    let leader = reported.map(|leader| leader.node);
     GroupStatus {
         group: GroupId::of_shard(shard),
         shard: Some(shard),
@@ -398,7 +387,7 @@ fn remote_status(
         lagging: Vec::new(),
         diverged: false,
         fingerprint: None,
-        available: leader.is_some() || !has_reports,
+        available: leader.is_some(),
         ready: true,
     }
 }

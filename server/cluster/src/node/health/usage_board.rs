@@ -7,10 +7,9 @@ use std::{
 };
 
 use tokio::time::Instant;
-use trandb_database::{protocol, task, usage::UsageReport};
+use trandb_database::{task, usage::UsageReport};
 
 use crate::{
-    cluster_map::ClusterMap,
     ids::NodeId,
     limits::PEER_REQUEST_TIMEOUT,
     node::{
@@ -58,9 +57,6 @@ impl UsageBoard {
 
     /// Asks each other node for its report, in the background.
     pub(crate) fn refresh(&self, groups: &Groups, peers: &Arc<Peers>) {
-        if groups.map(ClusterMap::protocol) < protocol::USAGE_REPORTS {
-            return;
-        }
         let mut nodes = groups.other_nodes();
         nodes.retain(|to| self.reports().asked.insert(to.node));
         for to in nodes {

@@ -13,13 +13,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::Partitioning;
-use trandb_database::{
-    cluster_admin::AdminError,
-    protocol::{
-        CLUSTER_EPOCHS, LEADER_ZONES, OBSTACLES, PARTITIONS, ProtocolVersion, REPLICA_CHANGES,
-        SPLITS,
-    },
-};
+use trandb_database::{cluster_admin::AdminError, protocol::ProtocolVersion};
 use trandb_engine::ShardId;
 
 use super::admin_command::{AdminCommand, AdminReply};
@@ -89,11 +83,6 @@ impl Admin {
         replicas: NonZeroU8,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        let (version, present) = self.groups.map(|map| (map.protocol(), map.replicas()));
-        if version < REPLICA_CHANGES {
-            let is_unchanged = (replicas == present).then_some(());
-            return is_unchanged.ok_or(AdminError::NeedsUpgrade(REPLICA_CHANGES));
-        }
         let command = AdminCommand::SetReplicas(replicas);
         self.run_at_leader(&command, deadline).await
     }
@@ -104,12 +93,6 @@ impl Admin {
         zone: String,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        if self.groups.map(ClusterMap::protocol) < LEADER_ZONES {
-            return zone
-                .is_empty()
-                .then_some(())
-                .ok_or(AdminError::NeedsUpgrade(LEADER_ZONES));
-        }
         self.run_at_leader(&AdminCommand::SetLeaderZone(zone), deadline)
             .await
     }
@@ -121,21 +104,12 @@ impl Admin {
         partitioning: Partitioning,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        let (version, present) = self.groups.map(|map| (map.protocol(), map.shard_count()));
-        if !partitioning.is_empty() {
-            if version < PARTITIONS {
-                return Err(AdminError::NeedsUpgrade(PARTITIONS));
-            }
-            let command = AdminCommand::ReshardPartitioned(count, partitioning);
-            return self.run_at_leader(&command, deadline).await;
-        }
-        if version < SPLITS {
-            return (count == present)
-                .then_some(())
-                .ok_or(AdminError::NeedsUpgrade(SPLITS));
-        }
-        self.run_at_leader(&AdminCommand::Reshard(count), deadline)
-            .await
+        let command = if partitioning.is_empty() {
+            AdminCommand::Reshard(count)
+        } else {
+            AdminCommand::ReshardPartitioned(count, partitioning)
+        };
+        self.run_at_leader(&command, deadline).await
     }
 
     /// Sets the target of splits at the leader of the members group.
@@ -198,7 +172,7 @@ impl Admin {
         partitioning: &Partitioning,
     ) -> AdminReply {
         let change = match self.absent_members().await {
-            absent if self.groups.map(ClusterMap::protocol) >= CLUSTER_EPOCHS => {
+            absent if epoch != Epoch::FIRST => {
                 let absent = absent.unwrap_or_default();
                 MapCommand::RecordShardsIn(epoch, count, absent, partitioning.clone())
             }
@@ -216,9 +190,7 @@ impl Admin {
     /// Finds the members that do not respond now; the failure detector knows of a death only seconds later. Returns
     /// `None` if there are none, or if this node cannot tell the map of them.
     pub(in crate::node) async fn absent_members(&self) -> Option<BTreeSet<NodeId>> {
-        if self.groups.map(ClusterMap::protocol) < OBSTACLES
-            || !self.groups.members_group().is_leader()
-        {
+        if !self.groups.members_group().is_leader() {
             return None;
         }
         let absent: BTreeSet<_> = self.roll_call().await.into_keys().collect();
@@ -328,7 +300,7 @@ impl Admin {
                 change_map(groups, MapCommand::SetLiveness { node, dead: true }).await
             }
             AdminCommand::Unsettle => change_map(groups, MapCommand::Unsettle).await,
-            AdminCommand::Confirm => change_map(groups, MapCommand::Confirm).await,
+            AdminCommand::RaiseEpoch => change_map(groups, MapCommand::RaiseEpoch).await,
             AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
             AdminCommand::RecoverShard {
                 shard,

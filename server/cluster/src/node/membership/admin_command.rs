@@ -52,7 +52,7 @@ pub(crate) enum AdminCommand {
     /// Lets a map of version 13 settle again.
     Unsettle,
     /// Records a recovery that has restarted no group. Needs version 13.
-    Confirm,
+    RaiseEpoch,
 }
 
 /// The response to an [`AdminCommand`].

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use trandb_database::{
     clock::Clock,
-    protocol::{CLUSTER_EPOCHS, ProtocolVersion},
+    protocol::{ProtocolVersion, TRANSFER_REPORTS},
 };
 
-use super::bootstrap_client::BootstrapClient;
+use super::{bootstrap_client::BootstrapClient, upgrade::reported_version};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
@@ -47,19 +47,11 @@ impl BootstrapHandler {
             BootstrapRequest::Discover {
                 name, abandoned, ..
             } => self.discover(groups, &name, abandoned),
-            BootstrapRequest::Probe { name } => {
-                let response = self.discover(groups, &name, None);
-                match groups {
-                    Some(groups) => {
-                        BootstrapResponse::Probed(Box::new(response), self.health.report(groups))
-                    }
-                    None => response,
-                }
-            }
+            BootstrapRequest::Probe { name } => self.discover(groups, &name, None),
             BootstrapRequest::ProbeWithObstacles { name } => {
                 let response = self.discover(groups, &name, None);
                 let has_transfers =
-                    groups.is_some_and(|it| it.map(ClusterMap::protocol) >= CLUSTER_EPOCHS);
+                    groups.is_some_and(|it| it.map(ClusterMap::protocol) >= TRANSFER_REPORTS);
                 match groups.map(|groups| self.health.report(groups)) {
                     Some(report) if has_transfers => {
                         let headroom = report.headroom;
@@ -120,9 +112,7 @@ impl BootstrapHandler {
             memory: self.health.memory.usage(),
             disk_full: journal.is_some_and(|journal| journal.is_disk_full()),
             offered_version: self.offered_version,
-            cluster_version: groups
-                .map(|groups| groups.map(ClusterMap::protocol))
-                .unwrap_or_default(),
+            cluster_version: reported_version(groups),
         };
         self.client
             .bootstrapper()
@@ -131,9 +121,12 @@ impl BootstrapHandler {
 
     async fn register(&self, groups: &Groups, registration: Registration) -> BootstrapResponse {
         // Before the call below, whose handshake an earlier release may be unable to read.
-        let version = groups.map(ClusterMap::protocol);
+        let version = reported_version(Some(groups));
         if !registration.versions.contains(version) {
             return BootstrapResponse::UnsupportedProtocol(version);
+        }
+        if groups.awaits_upgrade() {
+            return BootstrapResponse::TryAgain;
         }
         let addr = &registration.info.peer_addr;
         let is_reachable = self.client.is_reachable(registration.incarnation, addr);

@@ -11,13 +11,14 @@ use trandb_database::{clock::Clock, protocol::SUPPORTED};
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
     join_progress::{JoinProgress, Responses},
+    upgrade,
 };
 use crate::{
     bootstrap::{
         BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
     },
-    cluster_map::Registration,
-    ids::{ClusterId, NodeId},
+    cluster_map::{ClusterMap, Registration},
+    ids::NodeId,
     limits::REGISTER_ATTEMPTS_MAX,
     node::{
         config::Config,
@@ -36,6 +37,8 @@ pub(crate) struct Joiner {
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// The peer addresses in the cluster map of the data directory. They are asked beside the seeds.
     pub(crate) stored_peers: Vec<String>,
+    /// The cluster map of the data directory, with all changes in its log.
+    pub(crate) stored_map: Option<ClusterMap>,
 }
 
 /// The place of a node in its cluster.
@@ -57,7 +60,7 @@ impl Joiner {
             ..
         }) = commitment
         {
-            let checked = self.check_peers(plan.cluster).await;
+            let checked = self.check_peers(&plan).await;
             let responders = checked
                 .map_err(|reason| self.lifecycle.request_exit(reason))
                 .ok()?;
@@ -96,7 +99,9 @@ impl Joiner {
     /// Checks that a member which has restarted with its data may take part, and fetches the time. No
     /// seed has to respond: all of them may be starting. Returns the addresses of the other nodes of its cluster that
     /// have responded.
-    async fn check_peers(&self, ours: ClusterId) -> Result<Vec<String>, ExitReason> {
+    async fn check_peers(&self, plan: &BootstrapPlan) -> Result<Vec<String>, ExitReason> {
+        let stored_version = self.stored_map.as_ref().map(ClusterMap::protocol);
+        let (ours, version) = (plan.cluster, stored_version.unwrap_or(plan.config.protocol));
         let (_, responses) = self.begin_round().await;
         let mut own = BTreeSet::from([self.client.bootstrapper().incarnation()]);
         let (mut responders, mut foreign) = (Vec::new(), Vec::new());
@@ -113,9 +118,10 @@ impl Joiner {
             if cluster != ours {
                 // The address of a former peer may have a new owner.
                 foreign.extend(self.config.seeds.contains(&addr).then_some(cluster));
-            } else if health.cluster_version > SUPPORTED.newest {
-                return Err(ExitReason::UnsupportedProtocol(health.cluster_version));
-            } else if own.insert(incarnation) {
+                continue;
+            }
+            upgrade::check_member(version, &health)?;
+            if own.insert(incarnation) {
                 responders.push(addr);
                 self.clock.advance_to(health.time);
             }

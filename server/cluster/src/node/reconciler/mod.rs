@@ -16,7 +16,7 @@ use tokio::{
     sync::{Semaphore, watch},
     time::Instant,
 };
-use trandb_database::{protocol, task};
+use trandb_database::task;
 
 use super::{
     health::{local_health::LocalHealth, peer_health::PeerHealth},
@@ -25,7 +25,6 @@ use super::{
     replicas::groups::Groups,
 };
 use crate::{
-    cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
     ids::{GroupId, NodeId},
     limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
@@ -247,11 +246,10 @@ impl Reconciler {
 
     /// Asks the node `new` to reserve the memory for a replica. Returns whether the replica may be added.
     async fn reserve_memory(&self, group: GroupId, new: &Address) -> bool {
-        let can_ask = self.groups.map(ClusterMap::protocol) >= protocol::HEALTH_REPORTS;
-        let Some(shard) = group.shard().filter(|_| can_ask) else {
+        let Some(shard) = group.shard() else {
             return true;
         };
-        let request = PeerRequest::ReserveMemory(shard, self.groups.bytes_to_reserve(shard));
+        let request = PeerRequest::ReserveMemory(shard, self.groups.replica_bytes(shard));
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
         peer_request::send(&self.peers, new, &request, deadline).await == Some(true)
     }

@@ -109,7 +109,7 @@ pub(in crate::node) async fn recover(
     }
     recovery.recover_inherited_children().await?;
     if recovery.recovered.is_empty() {
-        recovery.confirm(&summaries).await?;
+        recovery.raise_epoch(&summaries).await?;
     }
     recovery.release_shards_of_stopped_members().await;
     if summaries.len() > 1 && recovery.recovered.iter().any(|it| it.shard.is_none()) {
@@ -376,7 +376,7 @@ impl ManualRecovery<'_> {
 
     /// Records this recovery although no group needs it. A dead node may have [a recovery](crate::timeline) that the
     /// others have never heard of.
-    async fn confirm(
+    async fn raise_epoch(
         &self,
         of_all_groups: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
     ) -> Result<(), AdminError> {
@@ -388,7 +388,7 @@ impl ManualRecovery<'_> {
         self.check_releases(&summaries)?;
         self.raise_protocol(&summaries).await?;
         self.admin
-            .run_at_leader(&AdminCommand::Confirm, self.deadline)
+            .run_at_leader(&AdminCommand::RaiseEpoch, self.deadline)
             .await
     }
 
@@ -396,10 +396,8 @@ impl ManualRecovery<'_> {
     async fn release_shards_of_stopped_members(&self) {
         for &node in &self.dead {
             let has_left = |map: &ClusterMap| {
-                map.protocol() >= CLUSTER_EPOCHS
-                    && map
-                        .member(node)
-                        .is_some_and(|it| it.state == MemberState::Left)
+                map.member(node)
+                    .is_some_and(|it| it.state == MemberState::Left)
             };
             let command = AdminCommand::DeclareDead(node);
             if self.groups.map(has_left)
@@ -411,14 +409,11 @@ impl ManualRecovery<'_> {
         }
     }
 
-    /// Lets the members group raise the protocol to version 13, unless it has that version.
+    /// Lets the members group raise the protocol to version 13. It may have that version already.
     async fn raise_protocol(
         &self,
         summaries: &BTreeMap<NodeId, &ReplicaSummary>,
     ) -> Result<(), AdminError> {
-        if self.groups.map(ClusterMap::protocol) >= CLUSTER_EPOCHS {
-            return Ok(());
-        }
         let accounted = summaries.keys().chain(&self.dead).copied().collect();
         let command = AdminCommand::RaiseProtocol(CLUSTER_EPOCHS, accounted);
         self.admin.run_at_leader(&command, self.deadline).await

@@ -61,6 +61,7 @@
 //!   or if it is a child whose parent is undecided and still has all its keys. A release before version 13 does not tell
 //!   of partial copies.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
+//! - A survivor that starts never outdates a running majority ([`overtaken`]).
 //! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child
@@ -78,6 +79,7 @@ mod epochs;
 mod inquiries;
 mod kept_splits;
 mod manual;
+mod overtaken;
 mod quarantine;
 mod quorum_loss;
 mod spares;
@@ -92,6 +94,7 @@ pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
 pub(super) use kept_splits::find_kept_splits;
 pub(super) use manual::recover;
+pub(super) use overtaken::is_overtaken;
 pub(super) use quarantine::Quarantine;
 pub(super) use spares::{find_sole_copy, may_delete_spare};
 pub(super) use summaries::{

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use trandb_common::Partitioning;
-use trandb_database::protocol::HEALTH_REPORTS;
 use trandb_engine::ShardId;
 
 use crate::{
@@ -115,7 +114,7 @@ pub(super) fn find_survivors<'a>(
 }
 
 /// Whether a majority of each set of voters that `latest` knows is left in its epoch, and `counts`.
-fn has_majority(
+pub(super) fn has_majority(
     latest: &ReplicaSummary,
     summaries: &BTreeMap<NodeId, &ReplicaSummary>,
     counts: impl Fn(&ReplicaSummary) -> bool,
@@ -155,8 +154,7 @@ fn is_blocked_by_abstentions(
 /// declared `dead`, or whose names other nodes have taken, are accounted for.
 ///
 /// Candidates are all voters that the most complete replica knows, and all other members and departing nodes,
-/// which may have become voters later. An earlier version of the protocol knows no departing nodes: if no
-/// replica has data, all removed nodes are candidates then.
+/// which may have become voters later.
 pub(super) fn find_unaccounted(
     survivors: &Survivors<'_>,
     map: &ClusterMap,
@@ -169,9 +167,6 @@ pub(super) fn find_unaccounted(
         Survivors::Sufficient => return None,
         Survivors::MostComplete(_, replica) => {
             candidates.extend(replica.voters.iter().flatten().map(|voter| voter.node));
-        }
-        Survivors::NoData if map.protocol() < HEALTH_REPORTS => {
-            candidates.extend(map.removed_nodes());
         }
         Survivors::NoData => {}
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::{sync::watch, time::Instant};
-use trandb_database::protocol::PACKED_SIZES;
+use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_engine::ShardId;
 
 use super::{known_layout::KnownLayout, replica::Replica, slot::ReplicaSlot};
@@ -53,6 +53,8 @@ pub(crate) struct Groups {
     newer_map: RwLock<Option<ClusterMap>>,
     /// Whether the newest map has evicted this node.
     evicted: AtomicBool,
+    /// Whether the newest map has a version of the protocol that this release only replays.
+    awaits_upgrade: AtomicBool,
     /// The last probe of a member that is newer than the map: its id, its name, and the time.
     unknown_prober: Mutex<Option<(NodeId, String, Instant)>>,
 }
@@ -83,6 +85,7 @@ impl Groups {
             shards: shards.into(),
             newer_map: RwLock::new(None),
             evicted: AtomicBool::new(false),
+            awaits_upgrade: AtomicBool::new(false),
             unknown_prober: Mutex::default(),
         };
         groups.follow_map();
@@ -123,15 +126,6 @@ impl Groups {
     pub(crate) fn replica_bytes(&self, shard: ShardId) -> u64 {
         let replica = self.slot(shard).and_then(ReplicaSlot::replica);
         replica.map_or(0, |replica| replica.read_with(Replica::data_bytes))
-    }
-
-    /// The size that another node must reserve for a copy of a shard, in bytes. While the cluster may have nodes of
-    /// earlier releases, it is the larger size that those count.
-    pub(crate) fn bytes_to_reserve(&self, shard: ShardId) -> u64 {
-        let may_be_older = self.map(ClusterMap::protocol) < PACKED_SIZES;
-        let replica = self.replica(shard).filter(|_| may_be_older);
-        let savings = |replica: &Replica| replica.shard().packing_savings();
-        self.replica_bytes(shard) + replica.map_or(0, |replica| replica.read_with(savings))
     }
 
     /// All shard replicas of this node, outdated ones included.
@@ -185,6 +179,8 @@ impl Groups {
     pub(crate) fn follow_map(&self) {
         self.map(|map| {
             self.quarantine.follow(self.node, map);
+            self.awaits_upgrade
+                .store(map.protocol() < SUPPORTED.oldest, Ordering::Relaxed);
             let listed = map.addresses().map(|Address { node, addr }| {
                 let name = node_name(map, node);
                 (node, Listing { name, addr })
@@ -218,6 +214,20 @@ impl Groups {
                 "this node was removed from the cluster: it serves no clients, and ends once no shard needs it"
             ),
             None => {}
+        }
+    }
+
+    /// Whether this node must serve nothing until the cluster's version has [risen](crate::node::membership::upgrade).
+    pub(crate) fn awaits_upgrade(&self) -> bool {
+        self.awaits_upgrade.load(Ordering::Relaxed)
+    }
+
+    /// The cluster's `epoch`, if the other nodes understand it. Otherwise the first epoch.
+    pub(crate) fn epoch_to_name(&self, epoch: Epoch) -> Epoch {
+        if epoch == Epoch::FIRST || self.map(ClusterMap::protocol) >= CLUSTER_EPOCHS {
+            epoch
+        } else {
+            Epoch::FIRST
         }
     }
 

@@ -5,7 +5,6 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::Either};
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
-use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::ShardId;
 use trandb_trace::{Instrument as _, Stage};
 
@@ -18,7 +17,6 @@ use super::{
     shard_response::{RouteResult, ShardResponse},
 };
 use crate::{
-    cluster_map::ClusterMap,
     codec::decode,
     ids::Epoch,
     limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
@@ -45,11 +43,6 @@ pub(crate) struct LeaderClient {
 }
 
 impl LeaderClient {
-    /// The cluster's version of the protocol, as far as this node knows.
-    pub(crate) fn protocol(&self) -> ProtocolVersion {
-        self.groups.map(ClusterMap::protocol)
-    }
-
     /// Finds the leader of the shard and sends it the request. Retries until the deadline.
     pub(crate) async fn send_to_leader(
         &self,
@@ -57,12 +50,6 @@ impl LeaderClient {
         operation: &ShardRequest,
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
-        if operation
-            .added_in()
-            .is_some_and(|version| version > self.protocol())
-        {
-            return Err(RequestError::Unavailable);
-        }
         let (mut attempts, routed_by) = (0_usize, self.groups.layout.get());
         loop {
             // A recovery has undone a split that the caller has routed by.
@@ -73,7 +60,10 @@ impl LeaderClient {
                 .local_shards
                 .run(shard, operation, None, deadline)
                 .await;
-            if matches!(result, Err(RouteError::NotLeader(_))) && !self.follows_leader(shard) {
+            if matches!(result, Err(RouteError::NotLeader(_)))
+                && !self.follows_leader(shard)
+                && !self.groups.awaits_upgrade()
+            {
                 result = self
                     .send_to_likely_leader(shard, operation, deadline, attempts)
                     .await;
@@ -187,19 +177,10 @@ impl LeaderClient {
         to: &Address,
         request: &ForwardedRequest,
     ) -> Option<LeadershipClaim> {
-        if request.operation.is_command() || self.protocol() < protocol::CONFIRMING_READS {
+        if request.operation.is_command() {
             return None;
         }
         confirmed_claim(&self.groups, request.shard, to.node)
-    }
-
-    /// The cluster's `epoch`, if the other nodes understand it. Otherwise the first epoch.
-    fn epoch_to_send(&self, epoch: Epoch) -> Epoch {
-        if epoch == Epoch::FIRST || self.protocol() >= protocol::CLUSTER_EPOCHS {
-            epoch
-        } else {
-            Epoch::FIRST
-        }
     }
 
     /// Sends the request to another node, which must be in the same `epoch` of the cluster.
@@ -223,7 +204,7 @@ impl LeaderClient {
             time_left: u64::try_from(time_left).unwrap_or(u64::MAX),
             operation: operation.clone(),
         };
-        let is_traced = trandb_trace::is_recording() && self.protocol() >= protocol::TRACES;
+        let is_traced = trandb_trace::is_recording();
         let request = if is_traced {
             PeerRequest::TracedShard(request)
         } else if let Some(claim) = self.claim_to_confirm(to, &request) {
@@ -231,7 +212,7 @@ impl LeaderClient {
         } else {
             PeerRequest::Shard(request)
         };
-        let request = request.to_request_in(self.epoch_to_send(epoch));
+        let request = request.to_request_in(self.groups.epoch_to_name(epoch));
         if request.body.len() > PEER_BODY_BYTES_MAX {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));

@@ -3,9 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
-use trandb_database::{clock::Clock, protocol};
+use trandb_database::{clock::Clock, protocol::ANNOTATIONS};
 use trandb_engine::{
-    Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId, ViewRead,
+    Annotation, Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId, ViewRead,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -17,10 +17,11 @@ use super::{
     request_error::{RequestError, RouteError},
     shard_request::ShardRequest,
     shard_response::{RouteResult, ShardResponse},
+    time_jumps,
 };
 use crate::{
     cluster_map::ClusterMap,
-    group::{Group as _, Leadership, RaftGroup, ReadError},
+    group::{Group as _, RaftGroup, ReadError},
     ids::Epoch,
     limits::READ_ATTEMPT_TIMEOUT,
     node::{
@@ -123,7 +124,7 @@ impl LocalReplicas {
         {
             return Box::pin(long_counts::count_in_view(group, *view, range.clone())).await;
         }
-        let response = group.read_with(|replica| operation.read_from(replica.shard()));
+        let response = time_jumps::read(group, operation, &self.clock);
         match (operation, response) {
             (ShardRequest::Query(query), Some(ShardResponse::Query(reply)))
                 if reply.is_locked() =>
@@ -139,6 +140,7 @@ impl LocalReplicas {
         let group = self
             .groups
             .replica(shard)
+            .filter(|_| !self.groups.awaits_upgrade())
             .ok_or(RouteError::NotLeader(None))?;
         if let Some(leader) = group.other_leader() {
             return Err(RouteError::NotLeader(Some(leader)));
@@ -166,7 +168,7 @@ impl LocalReplicas {
     ) -> Result<(), ReadError> {
         let announced = group.announced_commit();
         let is_confirmed = group.leadership().is_ok_and(|leadership| {
-            self.may_use_lease(&leadership)
+            leadership.has_lease()
                 || confirmation
                     .is_some_and(|confirmation| confirmation.suffices(shard, &leadership))
         });
@@ -224,16 +226,15 @@ impl LocalReplicas {
         logged.map(drop).map_err(|_| RouteError::NotLeader(None))
     }
 
-    fn may_use_lease(&self, leadership: &Leadership) -> bool {
-        leadership.has_lease() && self.groups.map(ClusterMap::protocol) >= protocol::READ_LEASES
-    }
-
     pub(crate) async fn propose(
         &self,
         group: &RaftGroup<Replica>,
         command: &Command,
         deadline: Instant,
     ) -> RouteResult {
+        if self.groups.awaits_upgrade() {
+            return Err(RouteError::NotLeader(None));
+        }
         if self.lifecycle.is_stopping() || self.health.is_stalled() {
             // This node may never reply. The next leader can.
             return Err(RouteError::NotLeader(None));
@@ -242,19 +243,7 @@ impl LocalReplicas {
         let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
-        let command = self.accounted(group, command.clone());
-        let command = match group.read_with(|replica| replica.shard().change_log_end()) {
-            None => command,
-            Some(end) => {
-                // Watchers read the change log at their own nodes.
-                group.hurry();
-                Command::Stamped(self.clock.stamp_after(end), Box::new(command))
-            }
-        };
-        let command = match self.steady_time(group, &command, deadline).await? {
-            Some(steady) => Command::Steady(steady, Box::new(command)),
-            None => command,
-        };
+        let command = self.annotate(group, command.clone(), deadline).await?;
         let reply = group
             .propose(command, deadline)
             .in_span(Stage::Consensus)
@@ -262,17 +251,31 @@ impl LocalReplicas {
         Ok(ShardResponse::Executed(reply))
     }
 
-    /// Adds the room for outcomes to `command`, if it needs that.
-    fn accounted(&self, group: &RaftGroup<Replica>, command: Command) -> Command {
-        if !command.needs_account()
-            || self.groups.map(ClusterMap::protocol) < protocol::NODE_BUDGETS
-        {
-            return command;
-        }
-        let room = self
-            .admission
-            .outcome_room(group, self.groups.layout.get().count());
-        Command::Accounted(room, Box::new(command))
+    /// Adds the leader's facts that `command` needs.
+    async fn annotate(
+        &self,
+        group: &RaftGroup<Replica>,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Command, ReadError> {
+        let room = command.needs_account().then(|| {
+            let shards = self.groups.layout.get().count();
+            Annotation::Room(self.admission.outcome_room(group, shards))
+        });
+        let log_end = group.read_with(|replica| replica.shard().change_log_end());
+        let stamp = log_end.map(|end| {
+            // Watchers read the change log at their own nodes.
+            group.hurry();
+            Annotation::Stamp(self.clock.stamp_after(end))
+        });
+        let steady = self.steady_time(group, &command, deadline).await?;
+        let annotations = [room, stamp, steady.map(Annotation::Steady)];
+        let annotations = annotations.into_iter().flatten();
+        Ok(if self.groups.map(ClusterMap::protocol) >= ANNOTATIONS {
+            command.annotated(annotations)
+        } else {
+            command.wrapped(annotations)
+        })
     }
 
     /// The steady time for `command`, if it needs one. A new leader first waits until it knows the end of its log.
@@ -282,11 +285,7 @@ impl LocalReplicas {
         command: &Command,
         deadline: Instant,
     ) -> Result<Option<LogTime>, ReadError> {
-        let is_paced = || {
-            group.read_with(|replica| replica.shard().is_paced())
-                || self.groups.map(ClusterMap::protocol) >= protocol::STEADY_TIME
-        };
-        if !may_need_time(command) || !is_paced() {
+        if !may_need_time(command) {
             return Ok(None);
         }
         let until = deadline.min(Instant::now() + READ_ATTEMPT_TIMEOUT);

@@ -15,10 +15,7 @@ use tokio::{
     time::Instant,
 };
 use trandb_common::Key;
-use trandb_database::{
-    protocol::{self, ProtocolVersion},
-    task,
-};
+use trandb_database::task;
 use trandb_engine::{Batch, Command, Limit, Reply, Shard, ShardId};
 
 use super::{
@@ -36,9 +33,6 @@ type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
 
 /// The destination of the batches: a [`LeaderClient`], or a test's double of it.
 pub(crate) trait Leaders: Send + Sync + 'static {
-    /// See [`LeaderClient::protocol`].
-    fn protocol(&self) -> ProtocolVersion;
-
     /// See [`LeaderClient::send_to_leader`].
     fn send_to_leader(
         &self,
@@ -49,10 +43,6 @@ pub(crate) trait Leaders: Send + Sync + 'static {
 }
 
 impl Leaders for LeaderClient {
-    fn protocol(&self) -> ProtocolVersion {
-        Self::protocol(self)
-    }
-
     fn send_to_leader(
         &self,
         shard: ShardId,
@@ -140,12 +130,11 @@ async fn run(leaders: Arc<impl Leaders>, mut queue: mpsc::Receiver<QueuedRequest
         // Requests that have arrived with the first one join its batch.
         yield_now().await;
         let requests = iter::once(first).chain(iter::from_fn(|| queue.try_recv().ok()));
-        let has_batches = leaders.protocol() >= protocol::BATCHES;
         let mut open = BTreeMap::<(ShardId, bool), OpenBatch>::new();
         for queued in requests.take(BATCH_QUEUE_MAX) {
             let kind = (queued.shard, queued.request.is_command());
             match open.get_mut(&kind) {
-                Some(batch) if has_batches && batch.accepts(&queued) => batch.push(queued),
+                Some(batch) if batch.accepts(&queued) => batch.push(queued),
                 _ => {
                     if let Some(full) = open.insert(kind, OpenBatch::new(queued)) {
                         full.spawn(&leaders);
@@ -259,7 +248,7 @@ impl Requests {
         }
     }
 
-    /// A single request stays as it is, so that every version of the protocol has it.
+    /// A single request stays as it is.
     fn combine(mut self) -> ShardRequest {
         match (self.commands.len(), self.reads.len()) {
             (1, _) => ShardRequest::Execute(self.commands.remove(0)),

@@ -8,10 +8,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::Key;
-use trandb_database::{
-    cluster_admin::ReplicaAge,
-    protocol::{self, ProtocolVersion},
-};
+use trandb_database::cluster_admin::ReplicaAge;
 use trandb_engine::{
     Command, Layout, ListQuery, ListedEntry, Query, QueryReply, ReadReply, Reply, Shard, ShardId,
 };
@@ -126,12 +123,7 @@ impl Router {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, RequestError> {
-        let operation = ShardRequest::Execute(match command.clone() {
-            Command::Resolve(resolve) if self.protocol() < protocol::BUDGETED_ABORTS => {
-                Command::LegacyResolve(resolve)
-            }
-            command => command,
-        });
+        let operation = ShardRequest::Execute(command.clone());
         match self.route(shard, operation, deadline).await? {
             ShardResponse::Executed(reply) => Ok(reply),
             _ => Err(RequestError::Unknown),
@@ -189,14 +181,9 @@ impl Router {
         query: &Query,
         deadline: Instant,
     ) -> Result<QueryReply, RequestError> {
-        let request = ShardRequest::for_query(query.clone(), self.protocol());
+        let request = ShardRequest::for_query(query.clone());
         let response = self.route(shard, request, deadline).await?;
         response.into_query_reply().ok_or(RequestError::Unavailable)
-    }
-
-    /// The cluster's version of the protocol, as far as this node knows.
-    pub fn protocol(&self) -> ProtocolVersion {
-        self.leaders.protocol()
     }
 
     /// Waits until an attempt may have released locks of `shard`, counted from this call. All
@@ -242,16 +229,7 @@ impl Router {
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
         // A traced request travels alone, since its spans must be its own.
-        // A batch would hide a request that the cluster's protocol lacks.
-        let is_spoken = || {
-            operation
-                .added_in()
-                .is_none_or(|version| version <= self.protocol())
-        };
-        if request_batcher::may_share_batch(&operation)
-            && !trandb_trace::is_recording()
-            && is_spoken()
-        {
+        if request_batcher::may_share_batch(&operation) && !trandb_trace::is_recording() {
             return self.batcher.send(shard, operation, deadline).await;
         }
         // Boxed, so that a batched request does not reserve space for this future.

@@ -1,7 +1,7 @@
 //! Answers the read-only requests from the state of a shard.
 
-use trandb_common::{Key, limits::LIST_LIMIT_MAX, wire::ListedKey};
-use trandb_engine::{Limit, ListQuery, ListedEntry, ReadReply, Shard};
+use trandb_common::{Key, limits::LIST_LIMIT_MAX};
+use trandb_engine::{Limit, ListQuery, ReadReply, Shard};
 
 use super::{shard_request::ShardRequest, shard_response::ShardResponse};
 
@@ -12,22 +12,7 @@ impl ShardRequest {
             Self::Execute(_) | Self::ExecuteGated { .. } => return None,
             Self::Read(key) => ShardResponse::Read(shard.read(key)),
             Self::ReadBatch(keys) => ShardResponse::ReadBatch(read_batch(shard, keys)),
-            Self::ListForward {
-                prefix,
-                after,
-                before,
-                limit,
-            } => {
-                let query = ListQuery {
-                    after: after.clone(),
-                    before: before.clone(),
-                    ..ListQuery::new(prefix, LIST_LIMIT_MAX.min(*limit))
-                };
-                let row = |ListedEntry {
-                               key, version, size, ..
-                           }| ListedKey { key, version, size };
-                ShardResponse::ListedForward(shard.list(&query).into_iter().map(row).collect())
-            }
+            Self::Unused(never) => match *never {},
             Self::List(query) => ShardResponse::Listed(shard.list(&ListQuery {
                 limit: query.limit.min(LIST_LIMIT_MAX),
                 ..ListQuery::clone(query)

@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use trandb_common::{Key, TransactionId, limits::ATTEMPT_GRACE};
-use trandb_database::protocol::{self, ProtocolVersion};
 use trandb_engine::{
     AttemptId, Command, ListQuery, LogTime, Mutation, Query, SessionQuery, Shard, TransactionOps,
     Update,
@@ -18,13 +17,7 @@ use crate::group::StateMachine as _;
 pub(crate) enum ShardRequest {
     Execute(Command),
     Read(Key),
-    /// A listing before version 4.
-    ListForward {
-        prefix: String,
-        after: Option<Key>,
-        before: Option<Key>,
-        limit: usize,
-    },
+    Unused(Unused),
     TransactionStatus(TransactionId),
     Unresolved {
         since: LogTime,
@@ -43,24 +36,14 @@ pub(crate) enum ShardRequest {
     },
 }
 
+/// Keeps the position of a variant that no node sends any more.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum Unused {}
+
 impl ShardRequest {
-    /// Returns the request that carries `query` in a cluster with this protocol.
-    pub(crate) fn for_query(query: Query, protocol: ProtocolVersion) -> Self {
+    /// Returns the request that carries `query`.
+    pub(crate) fn for_query(query: Query) -> Self {
         match query {
-            Query::List(ListQuery {
-                prefix,
-                start: None,
-                after,
-                before,
-                reverse: false,
-                limit,
-                ..
-            }) if protocol < protocol::KEY_FEATURES => Self::ListForward {
-                prefix,
-                after,
-                before,
-                limit,
-            },
             Query::List(range) => Self::List(Box::new(range)),
             Query::TransactionStatus(transaction) => Self::TransactionStatus(transaction),
             Query::Unresolved { since, limit } => Self::Unresolved { since, limit },

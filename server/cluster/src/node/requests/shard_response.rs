@@ -1,12 +1,12 @@
 //! The response of a shard, and the splits that travel with it.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Partitioning, Value, wire::ListedKey};
+use trandb_common::{Key, Partitioning, Value};
 use trandb_engine::{
     BackupPage, ListedEntry, QueryReply, ReadReply, Reply, TransactionStatus, Unresolved, Unsettled,
 };
 
-use super::request_error::RouteError;
+use super::{request_error::RouteError, shard_request::Unused};
 use crate::{ids::Epoch, node::replicas::known_layout::KnownLayout};
 
 /// The result of a request at one node.
@@ -17,7 +17,7 @@ pub(crate) type RouteResult = Result<ShardResponse, RouteError>;
 pub(crate) enum ShardResponse {
     Executed(Reply),
     Read(ReadReply),
-    ListedForward(Vec<ListedKey>),
+    Unused(Unused),
     TransactionStatus(Option<TransactionStatus>),
     Unresolved(Unresolved),
     /// A page without an expiring key.
@@ -101,15 +101,7 @@ impl ShardResponse {
             }
             Self::Query(reply) => reply,
             Self::Listed(keys) => QueryReply::List(keys),
-            Self::ListedForward(keys) => {
-                let row = |ListedKey { key, version, size }| ListedEntry {
-                    key,
-                    version,
-                    size,
-                    ttl: None,
-                };
-                QueryReply::List(keys.into_iter().map(row).collect())
-            }
+            Self::Unused(never) => match never {},
             Self::TransactionStatus(status) => QueryReply::TransactionStatus(status),
             Self::Unresolved(unresolved) => QueryReply::Unresolved(unresolved),
             Self::BackupPage(page) => QueryReply::BackupPage(Some(page)),

@@ -11,7 +11,7 @@ use crate::{
 
 /// Learns of all splits that `shard` has decided. Returns `false` if its leader does not answer.
 pub(super) async fn learn_splits(router: &Router, shard: ShardId) -> bool {
-    // Any response tells the splits. Every version of the protocol has this query.
+    // Any response tells the splits.
     let query = Query::Unresolved {
         since: LogTime(0),
         limit: 1,

@@ -1,7 +1,6 @@
 //! Finishes decided splits: records them in the map, confirms them to their shards, and deletes the leftovers.
 
 use tokio::time::Instant;
-use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::{Layout, Reply, ShardId, SplitCommand};
 
 use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
@@ -36,7 +35,7 @@ impl Resharder {
             || self.router.is_leader_of(parent) || self.groups.members_group().is_leader();
         if self.groups.map(ClusterMap::shard_count) < layout.count() && is_responsible() {
             let command = match layout.partitioning() {
-                patterns if self.router.protocol() >= CLUSTER_EPOCHS => {
+                patterns if self.groups.epoch_to_name(epoch) != Epoch::FIRST => {
                     AdminCommand::RecordShardsIn(epoch, layout.count(), patterns.clone())
                 }
                 patterns if patterns.is_empty() => AdminCommand::RecordShards(layout.count()),

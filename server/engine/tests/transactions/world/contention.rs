@@ -52,7 +52,6 @@ fn mechanisms(body: &ValidTransaction) -> Mechanisms {
     Mechanisms {
         gates: body.suits_gates(),
         precheck: Precheck::covers(body),
-        lock_queues: true,
     }
 }
 

@@ -89,7 +89,6 @@ struct Message {
 }
 
 struct ScriptedLeaders {
-    protocol: ProtocolVersion,
     calls: Vec<Call>,
     messages: Mutex<Vec<Message>>,
     /// The numbers of the puts that have taken effect.
@@ -97,9 +96,8 @@ struct ScriptedLeaders {
 }
 
 impl ScriptedLeaders {
-    fn new(protocol: ProtocolVersion, calls: Vec<Call>) -> Arc<Self> {
+    fn new(calls: Vec<Call>) -> Arc<Self> {
         Arc::new(Self {
-            protocol,
             calls,
             messages: Mutex::default(),
             applied: Mutex::default(),
@@ -108,10 +106,6 @@ impl ScriptedLeaders {
 }
 
 impl Leaders for ScriptedLeaders {
-    fn protocol(&self) -> ProtocolVersion {
-        self.protocol
-    }
-
     async fn send_to_leader(
         &self,
         shard: ShardId,
@@ -119,7 +113,10 @@ impl Leaders for ScriptedLeaders {
         deadline: Instant,
     ) -> Result<ShardResponse, RequestError> {
         let members = members(request);
-        let is_batch = request.added_in().is_some();
+        let is_batch = matches!(
+            request,
+            ShardRequest::ReadBatch(_) | ShardRequest::Execute(Command::Batch(_))
+        );
         assert_eq!(is_batch, members.len() > 1, "one request is no batch");
         self.messages.lock().expect("no panic").push(Message {
             members: members.clone(),
@@ -171,8 +168,7 @@ fn expected_batches(leaders: &ScriptedLeaders, turn: std::ops::Range<usize>) -> 
             .rfind(|batch| kind(batch.members[0]) == kind(number));
         let open = latest.filter(|batch| {
             let bytes = batch.members.iter().map(|n| calls[*n].bytes(*n));
-            leaders.protocol >= protocol::BATCHES
-                && bytes.sum::<usize>() < Limit::BatchBytes.get()
+            bytes.sum::<usize>() < Limit::BatchBytes.get()
                 && timeout.abs_diff(batch.deadline - now) <= BATCH_DEADLINE_SPREAD
         });
         match open {
@@ -189,8 +185,8 @@ fn expected_batches(leaders: &ScriptedLeaders, turn: std::ops::Range<usize>) -> 
 }
 
 /// Makes the calls of each turn together, one turn a millisecond, and compares all effects with the model.
-async fn check_turns(protocol: ProtocolVersion, turns: &[Vec<Call>]) {
-    let leaders = ScriptedLeaders::new(protocol, turns.concat());
+async fn check_turns(turns: &[Vec<Call>]) {
+    let leaders = ScriptedLeaders::new(turns.concat());
     let batcher = RequestBatcher::spawn(Arc::clone(&leaders));
     let (mut expected, mut responses) = (Vec::new(), Vec::new());
     for turn in turns {
@@ -258,11 +254,10 @@ proptest! {
 
     #[test]
     fn batches_follow_the_model_and_change_no_result(
-        protocol in select(vec![protocol::TRACES, protocol::BATCHES, protocol::SUPPORTED.newest]),
         turns in vec(vec(calls(), 1..50), 1..4),
     ) {
         let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        runtime.expect("a runtime").block_on(check_turns(protocol, &turns));
+        runtime.expect("a runtime").block_on(check_turns(&turns));
     }
 }
 
@@ -274,7 +269,7 @@ fn full_queue_refuses_and_dropped_commands_are_unknown() {
         .expect("a runtime");
     let batcher = {
         let _context = runtime.enter();
-        RequestBatcher::spawn(ScriptedLeaders::new(protocol::BATCHES, Vec::new()))
+        RequestBatcher::spawn(ScriptedLeaders::new(Vec::new()))
     };
     let key = Key::new("k").expect("legal");
     let read = ShardRequest::Read(key.clone());
