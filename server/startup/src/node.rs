@@ -123,10 +123,10 @@ pub fn exit_error(
             "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
         ),
         ExitReason::Overtaken => anyhow!(
-            "{name} was recovered without the other nodes, but they have returned and gone on without {name}. Its \
-             start would undo their writes, so both sides keep their data until you choose. To keep the other nodes' \
-             data, {start_empty}. To keep this node's data, stop the other nodes, delete the line `overtaken` from the \
-             file FORMAT in its data directory, start this server, and then start the other nodes"
+            "{name} has survived a recovery, but the dead nodes have returned and gone on without it. Each side may \
+             have writes that the other lacks, and both keep their data until you choose. To keep this node's data, \
+             stop the nodes that have returned, delete the line `overtaken` from the file FORMAT in this data \
+             directory, and start this server before them. To give up this node's data instead, {start_empty}"
         ),
         ExitReason::UnsupportedProtocol(version) if version < SUPPORTED.oldest => anyhow!(
             "other nodes use protocol version {version}, and this release needs at least {}: first upgrade all nodes \

@@ -141,6 +141,12 @@ impl MemberBuilder {
                     .unwrap_or_default(),
             );
         }
+        if groups.awaits_upgrade() && has_restarted {
+            tracing::warn!(
+                version = %groups.map(ClusterMap::protocol),
+                "this node serves nothing until a majority with this release has raised the stored protocol version"
+            );
+        }
         self.spawn_relocation(&groups);
         self.spawn_snapshot_scheduler(&groups, &factory);
         let has_caught_up = self.spawn_catch_up(&groups, has_restarted);
@@ -223,6 +229,7 @@ impl MemberBuilder {
             clock: self.clock.clone(),
             read_index,
             gates,
+            has_written: AtomicBool::new(false),
         });
         task::spawn(gatekeeper::run(Arc::clone(&local_shards), arrivals));
         let status = Arc::new(StatusReporter {

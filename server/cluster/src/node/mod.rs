@@ -290,6 +290,7 @@ impl Node {
         else {
             return;
         };
+        let addresses = joiner.known_addresses();
         let Joiner {
             config,
             client,
@@ -301,14 +302,16 @@ impl Node {
             // The fetch needs an identity. No request is answered before `member` is set.
             let _ = identity.assign(MemberId { cluster, node });
         }
-        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders.clone()).await;
+        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
         let has_moved_on = |map| relocation::has_moved_on(map, node, &history);
         if newest_map.as_ref().is_some_and(has_moved_on) {
             self.lifecycle.request_exit(ExitReason::MovedOn);
             return;
         }
-        let is_overtaken = match stored_map.as_ref().zip(newest_map.as_ref()) {
-            Some(maps) => recovery::is_overtaken(&client, &self.peers, maps, &responders).await,
+        let is_overtaken = match &stored_map {
+            Some(own) => {
+                recovery::is_overtaken(&self.peers, (own, newest_map.as_ref()), addresses).await
+            }
             None => false,
         };
         if let Some(disk) = self

@@ -73,6 +73,17 @@ impl Peers {
         }
     }
 
+    /// Creates a second transport for this node, whose handshakes name no recovery.
+    pub(crate) fn without_history(&self) -> Self {
+        Self {
+            network: Arc::clone(&self.network),
+            identity: Identity::assigned(self.identity.get()),
+            addresses: Arc::default(),
+            filter: OnceLock::new(),
+            links: Mutex::default(),
+        }
+    }
+
     /// The identity with which this node calls.
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity

@@ -7,7 +7,7 @@ use trandb_cluster::node::ExitReason;
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, name, value, within};
+use super::cluster::{Cluster, SHARD, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -132,16 +132,57 @@ async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
     }
 }
 
-/// One dead node alone serves nothing, so it does not keep the survivor from starting.
+/// The survivor yields only to a majority that has written. One of the dead nodes may crash after the write.
 #[tokio::test(start_paused = true)]
-async fn survivor_starts_beside_a_dead_node_without_a_majority() {
-    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
-    cluster.crash(&[BYSTANDER, SECOND]);
-    go_on_alone(&cluster, FIRST, "first").await;
-    cluster.crash(&[FIRST]);
-    cluster.join(SECOND).await;
-    cluster.join(FIRST).await;
-    assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
+async fn survivor_starts_beside_dead_nodes_that_have_not_gone_on() {
+    for has_written in [false, true] {
+        let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+        cluster.write(FIRST, "k", "common").await;
+        cluster.crash(&[BYSTANDER, SECOND]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        cluster.crash(&[FIRST]);
+        cluster.join(BYSTANDER).await;
+        cluster.join(SECOND).await;
+        assert_eq!(cluster.read(SECOND, "k").await.value, value("common"));
+        let mut writer = SECOND;
+        if has_written {
+            cluster.write(SECOND, "other", "lost").await;
+            if cluster.router(BYSTANDER).is_leader_of(SHARD) {
+                writer = BYSTANDER;
+            }
+            cluster.crash(&[BYSTANDER + SECOND - writer]);
+        }
+        cluster.join(FIRST).await;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.read(writer, "k").await.value, value("first"));
+    }
+}
+
+/// The members group has kept its majority, and only the shard was recovered.
+#[tokio::test(start_paused = true)]
+async fn survivor_of_a_shard_does_not_start_beside_its_old_majority() {
+    let mut cluster = Cluster::new(5).on_disks(Fsync::Always).run().await;
+    let holders: Vec<_> = (0..5)
+        .filter(|at| cluster.node(*at).should_hold(SHARD))
+        .collect();
+    let (survivor, dead) = (holders[0], &holders[1..]);
+    cluster.crash(dead);
+    sleep(Duration::from_secs(3)).await;
+    let recovered = cluster.recover(survivor, dead).await;
+    assert_eq!(recovered.map(|groups| groups.len()), Ok(1));
+    cluster.write(survivor, "k", "first").await;
+    sleep(Duration::from_secs(1)).await;
+    let others: Vec<_> = (0..5).filter(|at| !dead.contains(at)).collect();
+    cluster.crash(&others);
+    for at in dead {
+        cluster.join(*at).await;
+    }
+    cluster.write(dead[0], "k", "second").await;
+
+    cluster.start(survivor);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.exit_reason(survivor), Some(ExitReason::Overtaken));
+    assert_eq!(cluster.read(dead[0], "k").await.value, value("second"));
 }
 
 #[tokio::test(start_paused = true)]

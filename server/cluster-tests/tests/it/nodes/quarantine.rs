@@ -36,7 +36,6 @@ enum Resharding {
 enum Return {
     Start,
     StartBehindBrokenLink,
-    /// Only one node starts early. A majority would keep the survivor from starting.
     StartWhileSurvivorIsDown,
     NeverStopped,
 }
@@ -96,7 +95,9 @@ async fn check_return(fate: Fate, resharding: Resharding, way: Return) {
     }
     if way == Return::StartWhileSurvivorIsDown {
         cluster.crash(&[SURVIVOR]);
-        cluster.start(DEAD[0]);
+        for at in DEAD {
+            cluster.start(at);
+        }
         sleep(Duration::from_secs(3)).await;
     }
     cluster.network.heal();

@@ -133,6 +133,12 @@ impl Joiner {
         }
     }
 
+    /// The seeds, and the peer addresses of the data directory.
+    pub(crate) fn known_addresses(&self) -> BTreeSet<String> {
+        let all = self.config.seeds.iter().chain(&self.stored_peers);
+        all.cloned().collect()
+    }
+
     fn new_incarnation(&self) -> IncarnationId {
         IncarnationId((self.config.random)())
     }
@@ -145,9 +151,8 @@ impl Joiner {
             let (round, request) = bootstrapper.begin_round();
             (round, request, bootstrapper.plan_addresses())
         };
-        let mut addresses: BTreeSet<String> = self.config.seeds.iter().cloned().collect();
+        let mut addresses = self.known_addresses();
         addresses.extend(others);
-        addresses.extend(self.stored_peers.iter().cloned());
         let sent = addresses.into_iter().map(|addr| {
             let request = &request;
             async move {

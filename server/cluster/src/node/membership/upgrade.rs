@@ -32,8 +32,7 @@ pub(crate) fn reported_version(groups: Option<&Groups>) -> ProtocolVersion {
 pub(crate) fn check_member(own: ProtocolVersion, health: &NodeHealth) -> Result<(), ExitReason> {
     let theirs = health.cluster_version;
     // A member that is still starting reports no version.
-    let is_too_old = theirs != ProtocolVersion::default()
-        && own.max(theirs).max(health.offered_version) < SUPPORTED.oldest;
+    let is_too_old = theirs != ProtocolVersion::default() && own.max(theirs) < SUPPORTED.oldest;
     if is_too_old || theirs > SUPPORTED.newest {
         return Err(ExitReason::UnsupportedProtocol(theirs));
     }
@@ -118,7 +117,7 @@ mod tests {
         for (own, theirs, offered, is_accepted) in [
             (11, 11, 11, false),
             (6, 6, 1, false),
-            (11, 11, 12, true),
+            (11, 11, 12, false),
             (11, 12, 1, true),
             (12, 11, 11, true),
             (11, 0, 1, true),

@@ -1,52 +1,104 @@
 //! Keeps a survivor that starts from overruling the nodes which have gone on without it.
 //!
-//! Dead nodes may return while their survivor is down. They cannot know of the recovery, so their majority serves
-//! clients. The survivor's map would then outdate their replicas, and undo all of their writes. So the survivor looks for
-//! such a majority before it takes part. If there is one, the survivor is *overtaken*: it exits, and an operator chooses
-//! the side to keep.
+//! Dead nodes may return while all survivors are down. They cannot know of the recovery, so their majority serves
+//! clients. A survivor's map would then outdate their replicas, and undo their writes. So a node that starts, and finds
+//! no other node that knows its last recovery, looks for such a majority. If that majority has taken a write, the node is
+//! *overtaken*: it exits, and an operator chooses the side to keep.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use trandb_engine::ShardId;
 
-use super::{quorum_loss::has_majority, summaries::summaries_of_group};
+use super::{
+    quorum_loss::{ReplicaSummary, has_majority},
+    summaries::summaries_of_group,
+};
 use crate::{
+    bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::ClusterMap,
-    codec::decode,
-    ids::GroupId,
+    codec::{decode, encode},
+    ids::{Epoch, GroupId, NodeId},
     limits::{PEER_REQUEST_TIMEOUT, SHARDS_MAX},
-    node::{membership::bootstrap_client::BootstrapClient, peer_request::PeerRequest},
+    node::peer_request::PeerRequest,
     peer::Peers,
+    transport::{Address, Request, TransportError},
 };
 
-/// Whether the nodes at `addresses` serve a shard that a recovery in this node's `own` map has outdated. `newest` is
-/// the newest map of those nodes.
+/// A node that has missed a recovery.
+struct OutdatedNode {
+    node: NodeId,
+    replicas: Vec<ReplicaSummary>,
+    may_have_written: bool,
+}
+
+/// Whether the nodes at `addresses` have gone on with a shard that this node's `own` map has outdated. `newest` is the
+/// newest map of the nodes that have responded at the start.
 pub(in crate::node) async fn is_overtaken(
-    client: &BootstrapClient,
     peers: &Peers,
-    (own, newest): (&ClusterMap, &ClusterMap),
-    addresses: &[String],
+    (own, newest): (&ClusterMap, Option<&ClusterMap>),
+    addresses: impl IntoIterator<Item = String>,
 ) -> bool {
-    if newest.members_placement().epoch >= own.members_placement().epoch {
+    if own.cluster_epoch() <= newest.map_or(Epoch::FIRST, ClusterMap::cluster_epoch) {
         return false;
     }
-    let answers = addresses.iter().map(async |addr| {
-        let to = client.identify(addr.clone()).await?;
-        // This node may be at a new address, and the address book then permits no calls yet.
-        let request = PeerRequest::ReplicaSummaries.to_request();
-        let response = peers.call_at(&to, request, Instant::now() + PEER_REQUEST_TIMEOUT);
-        Some((to.node, decode(&response.await.ok()?)?))
-    });
-    let summaries: BTreeMap<_, _> = join_all(answers).await.into_iter().flatten().collect();
+    // The previous release cannot read a handshake that names a recovery.
+    let peers = &peers.without_history();
+    let examined = addresses.into_iter().map(|addr| examine(peers, own, addr));
+    let nodes: Vec<_> = join_all(examined).await.into_iter().flatten().collect();
+    let may_have_written = nodes.iter().any(|it| it.may_have_written);
+    let summaries = nodes.into_iter().map(|it| (it.node, it.replicas));
+    may_have_written && serves_outdated_shard(own, &summaries.collect())
+}
+
+fn serves_outdated_shard(
+    own: &ClusterMap,
+    summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+) -> bool {
     (0..SHARDS_MAX).map(ShardId).any(|shard| {
-        let replicas = summaries_of_group(&summaries, GroupId::of_shard(shard));
+        let replicas = summaries_of_group(summaries, GroupId::of_shard(shard));
         replicas.values().any(|replica| {
             let is_outdated = replica.epoch < own.shard_epoch(shard) && !replica.voters.is_empty();
             is_outdated && has_majority(replica, &replicas, |voter| !voter.abstains)
         })
     })
+}
+
+/// Returns `None` unless the node at `addr` would follow this node's `own` map.
+async fn examine(peers: &Peers, own: &ClusterMap, addr: String) -> Option<OutdatedNode> {
+    let mut to = Address {
+        node: NodeId::NONE,
+        addr,
+    };
+    let identify = Request {
+        group: GroupId::BOOTSTRAP,
+        epoch: Epoch::FIRST,
+        body: encode(&BootstrapRequest::Identify),
+    };
+    let BootstrapResponse::Identity(node) = decode(&call(peers, &to, identify).await.ok()?)? else {
+        return None;
+    };
+    to.node = node;
+    let ask = |request: PeerRequest| call(peers, &to, request.to_request());
+    let theirs = ClusterMap::decode(&ask(PeerRequest::ClusterMap).await.ok()?).ok()?;
+    if own.history().has_diverged_from(&theirs.history()) {
+        return None;
+    }
+    let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await.ok()?)?;
+    // The previous release does not tell.
+    let has_written = ask(PeerRequest::HasWritten).await.ok();
+    Some(OutdatedNode {
+        node,
+        replicas,
+        may_have_written: has_written.and_then(|it| decode(&it)).unwrap_or(true),
+    })
+}
+
+async fn call(peers: &Peers, to: &Address, request: Request) -> Result<Bytes, TransportError> {
+    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+    peers.call_at(to, request, deadline).await
 }

@@ -51,6 +51,10 @@ impl SnapshotScheduler {
     }
 
     async fn write_snapshot(&self, group: GroupId) -> Result<bool, SnapshotError> {
+        // The old release must still be able to read the directory.
+        if self.groups.awaits_upgrade() {
+            return Ok(false);
+        }
         let Some(shard) = group.shard() else {
             return self.groups.members_group().write_snapshot().await;
         };
