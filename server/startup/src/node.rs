@@ -123,7 +123,7 @@ pub fn exit_error(
             "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
         ),
         ExitReason::Overtaken => anyhow!(
-            "{name} has survived a recovery, but the dead nodes have returned and gone on without it. Each side may \
+            "{name} has survived a recovery, but the dead nodes have returned and run without it. Each side may \
              have writes that the other lacks, and both keep their data until you choose. To keep this node's data, \
              stop the nodes that have returned, delete the line `overtaken` from the file FORMAT in this data \
              directory, and start this server before them. To give up this node's data instead, {start_empty}"

@@ -229,7 +229,6 @@ impl MemberBuilder {
             clock: self.clock.clone(),
             read_index,
             gates,
-            has_written: AtomicBool::new(false),
         });
         task::spawn(gatekeeper::run(Arc::clone(&local_shards), arrivals));
         let status = Arc::new(StatusReporter {

@@ -70,8 +70,6 @@ pub(crate) enum PeerRequest {
     ReplicaSummariesWithCopies,
     /// Like [`BeginMembersEpoch`](Self::BeginMembersEpoch). The receiver first raises the protocol to this version.
     BeginMembersEpochAtVersion(Epoch, ProtocolVersion),
-    /// Asks whether the receiver has led a write of keys since its start. A release before version 13 refuses it.
-    HasWritten,
 }
 
 /// A request for a shard that the receiver leads.

@@ -150,7 +150,6 @@ async fn handle_peer_request(
                 .health
                 .reserve_memory(groups, shard, bytes),
         ),
-        PeerRequest::HasWritten => encode(&member.local_shards.has_written()),
         PeerRequest::Usage => encode(&member.usage.own()),
         PeerRequest::BeginMembersEpoch(epoch) => {
             encode(&Box::pin(begin_members_epoch(groups, Restart::in_epoch(epoch))).await)

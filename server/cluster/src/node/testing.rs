@@ -189,7 +189,6 @@ pub fn needs_version_13(group: GroupId, body: &[u8]) -> bool {
             decode(body),
             Some(
                 PeerRequest::ReplicaSummariesWithCopies
-                    | PeerRequest::HasWritten
                     | PeerRequest::BeginMembersEpochAtVersion(..)
                     | PeerRequest::Admin(AdminCommand::RaiseProtocol(..))
             )

@@ -132,29 +132,26 @@ async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
     }
 }
 
-/// The survivor yields only to a majority that has written. One of the dead nodes may crash after the write.
+/// One dead node alone serves nothing, and removed nodes keep their replicas.
 #[tokio::test(start_paused = true)]
-async fn survivor_starts_beside_dead_nodes_that_have_not_gone_on() {
-    for has_written in [false, true] {
+async fn survivor_starts_if_it_would_replace_no_running_majority() {
+    for are_removed in [false, true] {
         let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
-        cluster.write(FIRST, "k", "common").await;
         cluster.crash(&[BYSTANDER, SECOND]);
         go_on_alone(&cluster, FIRST, "first").await;
+        if are_removed {
+            cluster.remove(FIRST, BYSTANDER).await;
+            cluster.remove(FIRST, SECOND).await;
+            let have_departed = || cluster.status(FIRST).departing.is_empty();
+            within(30, "the nodes have departed", have_departed).await;
+        }
         cluster.crash(&[FIRST]);
-        cluster.join(BYSTANDER).await;
         cluster.join(SECOND).await;
-        assert_eq!(cluster.read(SECOND, "k").await.value, value("common"));
-        let mut writer = SECOND;
-        if has_written {
-            cluster.write(SECOND, "other", "lost").await;
-            if cluster.router(BYSTANDER).is_leader_of(SHARD) {
-                writer = BYSTANDER;
-            }
-            cluster.crash(&[BYSTANDER + SECOND - writer]);
+        if are_removed {
+            cluster.join(BYSTANDER).await;
         }
         cluster.join(FIRST).await;
-        sleep(Duration::from_secs(5)).await;
-        assert_eq!(cluster.read(writer, "k").await.value, value("first"));
+        assert_eq!(cluster.read(FIRST, "k").await.value, value("first"));
     }
 }
 

@@ -36,6 +36,7 @@ enum Resharding {
 enum Return {
     Start,
     StartBehindBrokenLink,
+    /// Only one node starts early. A majority would keep the survivor from starting.
     StartWhileSurvivorIsDown,
     NeverStopped,
 }
@@ -95,9 +96,7 @@ async fn check_return(fate: Fate, resharding: Resharding, way: Return) {
     }
     if way == Return::StartWhileSurvivorIsDown {
         cluster.crash(&[SURVIVOR]);
-        for at in DEAD {
-            cluster.start(at);
-        }
+        cluster.start(DEAD[0]);
         sleep(Duration::from_secs(3)).await;
     }
     cluster.network.heal();

@@ -61,7 +61,7 @@
 //!   or if it is a child whose parent is undecided and still has all its keys. A release before version 13 does not tell
 //!   of partial copies.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
-//! - A survivor that starts never outdates a running majority that has written ([`overtaken`]).
+//! - A survivor that starts never replaces the replicas of a running majority ([`overtaken`]).
 //! - A node that the recovered map lacks keeps its outdated replicas.
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child

@@ -1,9 +1,10 @@
 //! Keeps a survivor that starts from overruling the nodes which have gone on without it.
 //!
 //! Dead nodes may return while all survivors are down. They cannot know of the recovery, so their majority serves
-//! clients. A survivor's map would then outdate their replicas, and undo their writes. So a node that starts, and finds
-//! no other node that knows its last recovery, looks for such a majority. If that majority has taken a write, the node is
-//! *overtaken*: it exits, and an operator chooses the side to keep.
+//! clients. A survivor's map would then replace their replicas, and undo their writes. So a node that starts, and finds
+//! no other node that knows its last recovery, looks for such a majority. If there is one, the node is *overtaken*: it
+//! exits, and an operator chooses the side to keep. Nodes that the map lacks overtake nobody, because they keep their
+//! replicas when they exit.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 
@@ -29,13 +30,6 @@ use crate::{
     transport::{Address, Request, TransportError},
 };
 
-/// A node that has missed a recovery.
-struct OutdatedNode {
-    node: NodeId,
-    replicas: Vec<ReplicaSummary>,
-    may_have_written: bool,
-}
-
 /// Whether the nodes at `addresses` have gone on with a shard that this node's `own` map has outdated. `newest` is the
 /// newest map of the nodes that have responded at the start.
 pub(in crate::node) async fn is_overtaken(
@@ -49,10 +43,8 @@ pub(in crate::node) async fn is_overtaken(
     // The previous release cannot read a handshake that names a recovery.
     let peers = &peers.without_history();
     let examined = addresses.into_iter().map(|addr| examine(peers, own, addr));
-    let nodes: Vec<_> = join_all(examined).await.into_iter().flatten().collect();
-    let may_have_written = nodes.iter().any(|it| it.may_have_written);
-    let summaries = nodes.into_iter().map(|it| (it.node, it.replicas));
-    may_have_written && serves_outdated_shard(own, &summaries.collect())
+    let summaries = join_all(examined).await.into_iter().flatten().collect();
+    serves_outdated_shard(own, &summaries)
 }
 
 fn serves_outdated_shard(
@@ -61,15 +53,20 @@ fn serves_outdated_shard(
 ) -> bool {
     (0..SHARDS_MAX).map(ShardId).any(|shard| {
         let replicas = summaries_of_group(summaries, GroupId::of_shard(shard));
-        replicas.values().any(|replica| {
+        replicas.iter().any(|(node, replica)| {
             let is_outdated = replica.epoch < own.shard_epoch(shard) && !replica.voters.is_empty();
-            is_outdated && has_majority(replica, &replicas, |voter| !voter.abstains)
+            let would_be_replaced = is_outdated && own.info(*node).is_some();
+            would_be_replaced && has_majority(replica, &replicas, |voter| !voter.abstains)
         })
     })
 }
 
-/// Returns `None` unless the node at `addr` would follow this node's `own` map.
-async fn examine(peers: &Peers, own: &ClusterMap, addr: String) -> Option<OutdatedNode> {
+/// Fetches the id and the summaries of the node at `addr`, unless it has diverged from this node's `own` map.
+async fn examine(
+    peers: &Peers,
+    own: &ClusterMap,
+    addr: String,
+) -> Option<(NodeId, Vec<ReplicaSummary>)> {
     let mut to = Address {
         node: NodeId::NONE,
         addr,
@@ -89,13 +86,7 @@ async fn examine(peers: &Peers, own: &ClusterMap, addr: String) -> Option<Outdat
         return None;
     }
     let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await.ok()?)?;
-    // The previous release does not tell.
-    let has_written = ask(PeerRequest::HasWritten).await.ok();
-    Some(OutdatedNode {
-        node,
-        replicas,
-        may_have_written: has_written.and_then(|it| decode(&it)).unwrap_or(true),
-    })
+    Some((node, replicas))
 }
 
 async fn call(peers: &Peers, to: &Address, request: Request) -> Result<Bytes, TransportError> {

@@ -1,12 +1,6 @@
 //! Runs requests at the shards that this node leads.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
 use trandb_database::{clock::Clock, protocol::ANNOTATIONS};
@@ -56,16 +50,6 @@ pub(crate) struct LocalReplicas {
     pub(crate) clock: Clock,
     pub(crate) read_index: ReadIndexSender,
     pub(crate) gates: GateQueue,
-    pub(crate) has_written: AtomicBool,
-}
-
-/// Whether `command` writes keys by a client's wish.
-fn is_write(command: &Command) -> bool {
-    match command.unstamped() {
-        Command::Commit(_) => true,
-        Command::Batch(batch) => batch.commands().any(|command| is_write(&command)),
-        command => command.key().is_some(),
-    }
 }
 
 impl LocalReplicas {
@@ -108,11 +92,6 @@ impl LocalReplicas {
             group.hurry();
         }
         Ok(response)
-    }
-
-    /// Whether this process has proposed a write of keys.
-    pub(crate) fn has_written(&self) -> bool {
-        self.has_written.load(Ordering::Relaxed)
     }
 
     /// Answers a request that has passed its barrier.
@@ -265,9 +244,6 @@ impl LocalReplicas {
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
         let command = self.annotate(group, command.clone(), deadline).await?;
-        if !self.has_written() && is_write(&command) {
-            self.has_written.store(true, Ordering::Relaxed);
-        }
         let reply = group
             .propose(command, deadline)
             .in_span(Stage::Consensus)
