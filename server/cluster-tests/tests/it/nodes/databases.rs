@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{task::JoinHandle, time::sleep};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 use trandb_database::{Database, Error, transactions::TransactionContext};
 use trandb_engine::Condition;
 
@@ -41,7 +44,9 @@ impl Cluster {
         static DATABASES: AtomicU64 = AtomicU64::new(1);
         let (node, layout) = (self.node(at), self.machines[at].config.cluster.layout());
         let shards = ReplicatedShards::new(node.clone(), layout);
-        assert_eq!(shards.open().await, Ok(true));
+        // The shards of a node that has exited never open.
+        let opened = timeout(Duration::from_secs(120), shards.open()).await;
+        assert_eq!(opened, Ok(Ok(true)), "exit: {:?}", self.exit_reason(at));
         let unique = DATABASES.fetch_add(1, Ordering::Relaxed);
         Database::new(shards, TransactionContext::with_clock(unique, node.clock()))
     }

@@ -36,7 +36,7 @@ enum Resharding {
 enum Return {
     Start,
     StartBehindBrokenLink,
-    /// Only one node starts early. A majority would keep the survivor from starting.
+    /// Only one node starts before the survivor. A majority would keep the survivor from starting.
     StartWhileSurvivorIsDown,
     NeverStopped,
 }
@@ -98,6 +98,7 @@ async fn check_return(fate: Fate, resharding: Resharding, way: Return) {
         cluster.crash(&[SURVIVOR]);
         cluster.start(DEAD[0]);
         sleep(Duration::from_secs(3)).await;
+        cluster.join(SURVIVOR).await;
     }
     cluster.network.heal();
     cluster.start_all();
