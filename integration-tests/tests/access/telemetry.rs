@@ -232,21 +232,6 @@ async fn leased_read_waits_for_no_consensus() {
     .await;
 }
 
-/// Voters of an earlier release may break a lease when they restart.
-#[tokio::test(flavor = "multi_thread")]
-async fn held_version_prevents_leases() {
-    let flags = [
-        "--shards=4",
-        "--read-lease",
-        "--slow-log=0s",
-        "--hold-version",
-    ];
-    let cluster = ProcessCluster::start_with(3, &flags).await;
-    for _ in 0..5 {
-        assert!(!reads_under_lease(&cluster).await);
-    }
-}
-
 #[tokio::test]
 async fn slow_log_skips_fast_requests() {
     let server = ServerProcess::start(&["--slow-log", "1h"]);

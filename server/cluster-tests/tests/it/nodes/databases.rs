@@ -45,7 +45,7 @@ impl Cluster {
         let (node, layout) = (self.node(at), self.machines[at].config.cluster.layout());
         let shards = ReplicatedShards::new(node.clone(), layout);
         // The shards of a node that has exited never open.
-        let opened = timeout(Duration::from_secs(120), shards.open()).await;
+        let opened = timeout(Duration::from_mins(2), shards.open()).await;
         assert_eq!(opened, Ok(Ok(true)), "exit: {:?}", self.exit_reason(at));
         let unique = DATABASES.fetch_add(1, Ordering::Relaxed);
         Database::new(shards, TransactionContext::with_clock(unique, node.clock()))
