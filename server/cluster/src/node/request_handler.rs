@@ -189,8 +189,8 @@ fn run_forwarded(
     deadline: Instant,
 ) -> impl Future<Output = RouteResult> {
     let groups = &local_shards.groups;
-    let epochs_differ = epoch != groups.epoch_to_name(groups.layout.epoch());
-    if epochs_differ {
+    let epochs_differ = || epoch != groups.epoch_to_name(groups.layout.epoch());
+    if epochs_differ() {
         return Either::Left(ready(Err(RouteError::NotLeader(None))));
     }
     let run = local_shards.run(request.shard, &request.operation, confirmation, deadline);
