@@ -91,6 +91,8 @@ _lint-python: _python-client
     {{ in_python }} cd .ci/checks && ruff format --check && ruff check && mypy --cache-dir {{ python_tools }}/mypy-checks
     {{ in_python }} cd integration-tests/memory && ruff format --check && ruff check && \
         mypy --cache-dir {{ python_tools }}/mypy-memory
+    {{ in_python }} cd integration-tests/networks && ruff format --check && ruff check && \
+        mypy --cache-dir {{ python_tools }}/mypy-networks
     {{ in_python }} cd integration-tests/releases && ruff format --check && ruff check && \
         mypy --cache-dir {{ python_tools }}/mypy-releases
     {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
@@ -297,6 +299,12 @@ clients-proof SEED="1": (_clients-proof SEED "--include-ignored")
 # With `--ignored` it leaves out the runs of the Rust client, which `cargo test` has
 _clients-proof SEED SELECTION: _python-client _javascript-client _programs
     TRANDB_SEED={{ SEED }} {{ integration }} {{ SELECTION }} --show-output --test-threads 2 drivers::
+
+# Run the table of network cases with all clients and the command (needs Linux, Node.js, cc and openssl)
+[group('single suites')]
+networks-test *ARGUMENTS: _python-client _programs
+    {{ build_as_for_tests }} --example network_caller
+    {{ in_python }} cd integration-tests/networks && python -B -m pytest "$@"
 
 # Run `trandb verify` against etcd and Redis (needs etcd-server and redis-server)
 [group('tests of the tests')]

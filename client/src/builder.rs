@@ -2,11 +2,10 @@
 
 use std::{
     hash::{BuildHasher, RandomState},
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
-
-use http::{HeaderValue, header::InvalidHeaderValue};
 
 use crate::{
     Client, Endpoint, Error, InvalidEndpoint, RetryPolicy, Transport,
@@ -14,9 +13,11 @@ use crate::{
     clock::Clock,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
+    mistakes::Warned,
     pending_acks::PendingAcks,
     sender::{JitterSeeds, Sender},
     slash_guard::SlashGuard,
+    token::{Token, TokenSource},
     transaction_ids::TransactionIds,
     transport::{DynTransport, HttpOptions, HttpTransport},
     write_age::UnsettledWrites,
@@ -53,7 +54,7 @@ pub struct ClientBuilder {
     jitter_seed: Option<u64>,
     prefer_leaders: bool,
     spread_requests: bool,
-    authorization: Option<Result<HeaderValue, InvalidHeaderValue>>,
+    token: Option<TokenSource>,
 }
 
 impl Client {
@@ -89,7 +90,7 @@ impl ClientBuilder {
             jitter_seed: None,
             prefer_leaders: false,
             spread_requests: false,
-            authorization: None,
+            token: None,
         }
     }
 
@@ -104,11 +105,16 @@ impl ClientBuilder {
 
     /// Sends `token` with every request, for servers with `--tokens`. White space around it is ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
-        let mut header = HeaderValue::try_from(format!("Bearer {}", token.as_ref().trim()));
-        if let Ok(header) = &mut header {
-            header.set_sensitive(true);
-        }
-        self.authorization = Some(header);
+        self.token = Some(TokenSource::Text(token.as_ref().to_owned()));
+        self
+    }
+
+    /// Like [`token`](Self::token), with the token in a file. The later of the two settings counts.
+    ///
+    /// The client reads the file again when a server refuses the token. If the file has a new token, the client repeats
+    /// the request with it. A pipe is read only once.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token = Some(TokenSource::File(path.into()));
         self
     }
 
@@ -138,7 +144,8 @@ impl ClientBuilder {
 
     /// Sends requests through `transport` instead of the network.
     /// [`connect_timeout`](Self::connect_timeout) does not apply to it, and the client does not probe it for a proxy
-    /// that decodes slashes in keys.
+    /// that decodes slashes in keys. The client does not see its progress, so [`try_timeout`](Self::try_timeout) limits
+    /// a whole attempt.
     pub fn transport(mut self, transport: impl Transport) -> Self {
         self.transport = Some(Box::new(transport));
         self
@@ -151,15 +158,18 @@ impl ClientBuilder {
         self
     }
 
-    /// Limits the time of one attempt of a read, which is then retried on another endpoint. The
-    /// default is 4 s. A write may use the whole time of its call, because it cannot be retried
-    /// after a timeout.
+    /// Limits the time for which an attempt may stand still, without a byte sent or received. The request is then
+    /// retried on another endpoint. The default is 4 s. A slow transfer goes on until the call's
+    /// [`timeout`](Self::timeout). A write without an id may use the whole time of its call, because it cannot be
+    /// retried after a timeout.
     pub fn try_timeout(mut self, timeout: Duration) -> Self {
         self.try_timeout = timeout.min(TIMEOUT_MAX);
         self
     }
 
-    /// Limits the time to establish a connection, including the DNS lookup. The default is 2 s.
+    /// Limits the time to establish a connection, including the DNS lookup and the handshake of TLS. The default is
+    /// 2 s. The client shortens it if the call's remaining time would not suffice for all untried endpoints, but not
+    /// below 0.5 s.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.http.connect_timeout = timeout.min(TIMEOUT_MAX);
         self
@@ -203,7 +213,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     ///
-    /// Fails if an endpoint, the token or a certificate is invalid, or if a timeout is zero.
+    /// Fails if an endpoint, the token, its file or a certificate is invalid, or if a timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
         if self.timeout.is_zero()
             || self.try_timeout.is_zero()
@@ -219,12 +229,7 @@ impl ClientBuilder {
         if endpoints.is_empty() {
             endpoints.push(DEFAULT_ENDPOINT.parse().map_err(invalid_endpoint)?);
         }
-        let authorization = self.authorization.transpose().map_err(|_| {
-            Error::configuration(
-                "the token contains a line break or a control character",
-                None,
-            )
-        })?;
+        let token = self.token.map(Token::load).transpose()?;
         let uses_tls = endpoints.iter().any(Endpoint::is_https);
         let leaders = endpoints
             .first()
@@ -232,6 +237,7 @@ impl ClientBuilder {
             .map(LeaderCache::new);
         let endpoints = Balancer::new(endpoints, self.spread_requests)
             .ok_or_else(|| Error::configuration("there is no endpoint", None))?;
+        let reports_progress = self.transport.is_none();
         let slash_guard = self.transport.is_none().then(SlashGuard::default);
         let transport = match self.transport {
             Some(transport) => transport,
@@ -239,7 +245,8 @@ impl ClientBuilder {
         };
         Ok(Client::from_sender(Arc::new(Sender {
             transport,
-            authorization,
+            reports_progress,
+            token,
             endpoints,
             leaders,
             timeout: self.timeout,
@@ -251,6 +258,7 @@ impl ClientBuilder {
             unsettled: UnsettledWrites::default(),
             lock_queues: LockQueues::default(),
             slash_guard,
+            warned: Warned::default(),
             clock: self.jitter_seed.map_or(Clock::Real, |_| Clock::Simulated),
         })))
     }

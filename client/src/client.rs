@@ -16,10 +16,11 @@ use trandb_common::{
 use crate::{
     Entry, Error, InvalidKey, Key, Limits, Stat, Ttl,
     effect::Effect,
-    error::Kind,
+    error::{Kind, is_endpoint_failure},
     request::{admin_request, read_request},
     response::{self, AttemptError},
     sender::Sender,
+    transport::Patience,
 };
 
 /// A client of one TranDB database, over one or several endpoints.
@@ -53,9 +54,7 @@ impl Client {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<Entry>, Error> {
-        let (key, request) = key_read_request(Method::GET, key)?;
-        self.send(Some(&key), Effect::Read, request, response::parse_get)
-            .await
+        Ok(self.get_with_ttl(key).await?.map(|(entry, _)| entry))
     }
 
     /// Like [`get`](Self::get), without the version.
@@ -72,13 +71,15 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
         let (key, request) = key_read_request(Method::GET, key)?;
-        self.send(
-            Some(&key),
-            Effect::Read,
-            request,
-            response::parse_get_with_ttl,
-        )
-        .await
+        let read = response::parse_get_with_ttl;
+        match self.send(Some(&key), Effect::Read, request, read).await {
+            // A page is JSON, in which a cut shows.
+            Err(error) if error.may_be_cut() => {
+                let list = self.list(key.as_str()).limit(1);
+                Ok(response::first_entry(Box::pin(list.values()).await?, &key))
+            }
+            found => found,
+        }
     }
 
     /// Returns the version and size of `key`'s value without its bytes, or `None` if it has no
@@ -213,14 +214,12 @@ impl Client {
         let effect = Effect::IdempotentWrite;
         let request = admin_request(&format!("/cluster/recover?{}", query.join("&")), effect)?;
         // Sent once: the response to a second request would not show what the first one did.
-        let endpoints = &self.sender.endpoints;
-        let endpoint = endpoints.get(endpoints.current());
         let deadline = Instant::now() + self.sender.timeout.max(RECOVER_TIMEOUT_MIN);
-        let response = self.sender.attempt_until(endpoint, request, deadline);
-        response
+        let (patience, read) = (Patience::until(deadline), response::parse_recover);
+        self.sender
+            .send_without_retries(effect, request, patience, read, Kind::is_unsent)
             .await
-            .and_then(|response| response::parse_recover(&response))
-            .map_err(|failure| Error::new(failure.kind, effect, 1).of_cluster_change())
+            .map_err(Error::of_cluster_change)
     }
 
     async fn send_admin(&self, path_and_query: &str) -> Result<(), Error> {
@@ -232,22 +231,16 @@ impl Client {
             .map_err(Error::of_cluster_change)
     }
 
-    /// Returns whether the current endpoint is ready to serve. Sends one request, without retries
-    /// or failover.
+    /// Returns whether the current endpoint is ready to serve. If it does not respond, the first of the other endpoints
+    /// that responds takes its place. No endpoint is tried twice.
     pub async fn is_ready(&self) -> Result<bool, Error> {
         let request = read_request(Method::GET, "/readyz")?;
         let deadline = Instant::now() + self.sender.timeout;
-        let endpoints = &self.sender.endpoints;
+        let patience = self.sender.patience(Effect::Read, deadline);
+        let read = response::parse_ready;
         self.sender
-            .attempt(
-                endpoints.get(endpoints.current()),
-                Effect::Read,
-                request,
-                deadline,
-            )
+            .send_without_retries(Effect::Read, request, patience, read, is_endpoint_failure)
             .await
-            .and_then(|response| response::parse_ready(&response))
-            .map_err(|failure| Error::new(failure.kind, Effect::Read, 1))
     }
 
     /// Sends `request`. `key` is the key it concerns, if there is exactly one.

@@ -4,16 +4,17 @@ mod message;
 
 use std::{error::Error as StdError, time::Duration};
 
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use trandb_common::{
     ErrorCode, InvalidKey, InvalidTransaction, Key, Outcome, Problem, Reason, TransactionId,
-    ValueTooLarge, Version,
+    ValueTooLarge, Version, path,
     wire::transaction::{CheckFailure, FailedCheck},
 };
 
 use crate::{
     Endpoint, TransportError,
     effect::Effect,
+    response::MAY_BE_CUT,
     transport::{BoxError, Stage},
 };
 
@@ -49,8 +50,10 @@ struct Inner {
     effect: Effect,
     attempts: u32,
     transaction: Option<TransactionId>,
-    /// The server's latest error for any attempt. It only explains a missing response, and decides nothing.
-    server_problem: Option<Box<Problem>>,
+    /// The most telling failure of any attempt. It only explains a missing response, and decides nothing.
+    other_attempt: Option<String>,
+    /// The key or the prefix that the server has refused, such as `key "a"`.
+    subject: Option<String>,
     is_unmet_condition: bool,
     /// Whether the call has drawn the id of its write, so that the next call would have another one.
     has_drawn_id: bool,
@@ -109,6 +112,11 @@ pub(crate) struct ProblemDetails {
 }
 
 impl Kind {
+    /// Returns whether the request has certainly not reached the server.
+    pub(crate) fn is_unsent(&self) -> bool {
+        matches!(self, Self::Transport { error, .. } if error.stage == Stage::NotSent)
+    }
+
     /// Returns the outcome of a write whose attempt failed with this error.
     pub(crate) fn outcome(&self, effect: Effect) -> Outcome {
         if effect == Effect::Read {
@@ -151,7 +159,7 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
         | Kind::InvalidResponse { .. } => false,
         Kind::Aborted(_) => true,
         Kind::Transport { error, .. } => match error.stage {
-            Stage::NotSent => true,
+            Stage::NotSent => !error.is_untrusted,
             Stage::MaybeSent => repeatable,
             Stage::ResponseTooLarge => false,
         },
@@ -197,7 +205,8 @@ impl Error {
             effect,
             attempts,
             transaction: None,
-            server_problem: None,
+            other_attempt: None,
+            subject: None,
             is_unmet_condition: false,
             has_drawn_id: false,
             is_cluster_change: false,
@@ -244,10 +253,10 @@ impl Error {
     /// and that was then aborted for good.
     pub(crate) fn aborted(id: TransactionId, error: Self) -> Self {
         let (effect, attempts) = (error.0.effect, error.0.attempts);
-        let problem = error.0.server_problem.clone();
+        let other_attempt = error.0.other_attempt.clone();
         Self::new(Kind::Aborted(error), effect, attempts)
             .with_transaction(id)
-            .with_server_problem(problem)
+            .with_other_attempt(other_attempt)
     }
 
     /// Creates the error of a write that is too old for a further copy or an abort.
@@ -268,10 +277,31 @@ impl Error {
         self
     }
 
-    /// Adds the server's latest error to the message, unless this error itself comes from the server.
-    pub(crate) fn with_server_problem(mut self, problem: Option<Box<Problem>>) -> Self {
-        self.0.server_problem = problem.filter(|_| self.problem().is_none());
+    /// Adds the failure of another attempt to the message, unless this error itself comes from the server.
+    pub(crate) fn with_other_attempt(mut self, failure: Option<String>) -> Self {
+        self.0.other_attempt = failure.filter(|_| self.problem().is_none());
         self
+    }
+
+    /// Adds the key in the path of `uri` to the message, if the token may not use that key.
+    pub(crate) fn with_key_of(self, uri: &Uri) -> Self {
+        let is_forbidden = self.status() == Some(StatusCode::FORBIDDEN);
+        let rest = uri.path().strip_prefix("/keys/").filter(|_| is_forbidden);
+        match rest.and_then(|rest| path::decode_key(rest.split('/').next()?).ok()) {
+            Some(key) => self.with_subject(Some(format!("key {key:?}"))),
+            None => self,
+        }
+    }
+
+    /// Adds the key or the prefix that the server has refused to the message. The server names at most its place.
+    pub(crate) fn with_subject(mut self, subject: Option<String>) -> Self {
+        self.0.subject = subject;
+        self
+    }
+
+    /// Returns whether a value was refused because its end is not certain.
+    pub(crate) fn may_be_cut(&self) -> bool {
+        matches!(self.0.kind, Kind::InvalidResponse { reason, .. } if reason == MAY_BE_CUT)
     }
 
     /// Adds the id of the transaction.
@@ -369,7 +399,7 @@ impl Error {
 
     /// Returns whether no connection could be established. The write did not happen.
     pub fn is_connect(&self) -> bool {
-        matches!(&self.0.kind, Kind::Transport { error, .. } if error.stage == Stage::NotSent)
+        self.0.kind.is_unsent()
     }
 
     /// Returns the stable error code, such as `lock_timeout` or `value_too_large`. Requests that

@@ -74,6 +74,7 @@
 //! |---|---|---|
 //! | invalid key or value | did not happen | no |
 //! | no connection | did not happen | reads and writes |
+//! | a refused certificate | did not happen | only at the other endpoints |
 //! | 503 or 408 from TranDB | did not happen | reads and writes |
 //! | another 4xx or 507 from TranDB | did not happen | no |
 //! | 504 from TranDB | unknown | reads |
@@ -90,6 +91,7 @@
 //! - Attempts, delays, responses and idle connections are bounded, as is the time of the whole call
 //!   ([`ClientBuilder::timeout`]).
 //! - A time to live of zero is refused. A fraction of a second is rounded up, with one warning through `tracing`.
+//! - A body that may have been cut off is never returned as a value.
 //! - A call sends no copy of a write after the server may have dropped its outcome, whatever its timeout.
 //! - The age of a write and the time of a lock include a suspend of the machine, which shows in the wall clock. All
 //!   other time is tokio's. A [seeded](ClientBuilder::jitter_seed) client reads no wall clock, and is reproducible.
@@ -106,6 +108,7 @@ mod election;
 mod endpoint;
 mod entry;
 mod error;
+mod failures;
 mod json;
 mod key_batch;
 mod key_waiter;
@@ -114,6 +117,7 @@ mod lease;
 mod list;
 mod lock;
 mod lock_queues;
+mod mistakes;
 mod monitoring;
 pub mod patterns;
 mod pending_acks;
@@ -126,6 +130,7 @@ mod slash_guard;
 mod snapshot;
 mod stale;
 mod testing;
+mod token;
 mod transaction;
 mod transaction_ids;
 mod transaction_status;

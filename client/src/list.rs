@@ -90,15 +90,15 @@ impl List {
     }
 
     /// Starts after this key, which need not have a value. Usually the [`ListPage::next`] of the
-    /// previous page.
+    /// previous page. An empty text is before all keys.
     pub fn after(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
-        self.after = Some(key.try_into().map_err(Into::into));
+        self.after = lower_bound(key);
         self
     }
 
-    /// Selects only this key and greater ones.
+    /// Selects only this key and greater ones. An empty text is before all keys.
     pub fn start(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
-        self.start = Some(key.try_into().map_err(Into::into));
+        self.start = lower_bound(key);
         self
     }
 
@@ -261,6 +261,7 @@ impl List {
             let what = "a snapshot is read-only: delete by a listing of the client";
             return Err(Error::configuration(what, None));
         }
+        self.client.warn_if_in_function();
         let request = http::Request::delete(self.target(path::KEYS, true)?);
         let request = build_request(request, Bytes::new(), Effect::Write)?;
         self.client
@@ -358,6 +359,11 @@ impl List {
         let question_mark = if query.is_empty() { "" } else { "?" };
         Ok(format!("{path}{question_mark}{}", query.join("&")))
     }
+}
+
+/// Returns `None` for an empty text, which excludes no key.
+fn lower_bound(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Option<Result<Key, InvalidKey>> {
+    Some(key.try_into().map_err(Into::into)).filter(|key| *key != Err(InvalidKey::Empty))
 }
 
 impl IntoFuture for List {

@@ -18,10 +18,15 @@ use trandb_common::{
 };
 
 use crate::{
-    Entry, Key, Limits, Stat, TransactionStatus, Ttl,
+    Endpoint, Entry, Key, Limits, RangePage, Stat, TransactionStatus, TransportError, Ttl,
     error::{Kind, ProblemDetails},
     request::TTL,
+    transport::MayBeCut,
 };
+
+/// The reason to refuse a value whose end is not certain.
+pub(crate) const MAY_BE_CUT: &str =
+    "has neither a Content-Length nor chunks, so its value may be cut off: let the proxy send one of them";
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -46,7 +51,7 @@ pub(crate) fn parse_get(response: &Response<Bytes>) -> Result<Option<Entry>, Att
         return none_if_key_not_found(response);
     }
     let version = parse_version(response)?;
-    let value = response.body().clone();
+    let value = whole_body(response)?;
     if value.len() > VALUE_BYTES_MAX {
         return Err(invalid_response(
             StatusCode::OK,
@@ -54,6 +59,41 @@ pub(crate) fn parse_get(response: &Response<Bytes>) -> Result<Option<Entry>, Att
         ));
     }
     Ok(Some(Entry { value, version }))
+}
+
+/// Returns a body that is a plain value, in which a cut would not show.
+pub(crate) fn whole_body(response: &Response<Bytes>) -> Result<Bytes, AttemptError> {
+    match response.extensions().get() {
+        Some(MayBeCut) => Err(invalid_response(response.status(), MAY_BE_CUT)),
+        None => Ok(response.body().clone()),
+    }
+}
+
+/// Reports JSON or CBOR that cannot be decoded as a broken connection, if the body may have been cut off.
+pub(crate) fn blame_cut(
+    failure: AttemptError,
+    response: &Response<Bytes>,
+    endpoint: &Endpoint,
+) -> AttemptError {
+    match (failure.kind, response.extensions().get()) {
+        (Kind::InvalidResponse { source: Some(cause), .. }, Some(MayBeCut)) => AttemptError::from(Kind::Transport {
+            endpoint: endpoint.clone(),
+            error: TransportError::maybe_sent(cause),
+        }),
+        (kind, _) => AttemptError { kind, ..failure },
+    }
+}
+
+/// Returns the entry of `key` from a page that begins at `key`.
+pub(crate) fn first_entry(page: RangePage, key: &Key) -> Option<(Entry, Option<Ttl>)> {
+    let first = page.values.into_iter().find(|entry| entry.key == *key)?;
+    let (value, version) = (first.value(), first.version);
+    Some((Entry { value, version }, first.ttl))
+}
+
+/// Returns whether TranDB has refused the request for its token, and so has not run it.
+pub(crate) fn denies_access(response: &Response<Bytes>) -> bool {
+    matches!(response.status().as_u16(), 401 | 403) && is_problem(response.headers())
 }
 
 /// `GET /keys/{key}`, with the key's time to live.

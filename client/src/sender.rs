@@ -1,6 +1,7 @@
 //! One call: attempts at the endpoints in turn, until a response or a final failure.
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -9,8 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, header::AUTHORIZATION};
-use tokio::time::{Instant, sleep, timeout_at};
+use http::{Method, Request, Response};
+use tokio::time::{Instant, sleep};
 use trandb_common::{Key, Outcome};
 
 use crate::{
@@ -19,21 +20,26 @@ use crate::{
     clock::{Clock, run_while},
     effect::Effect,
     error::{Kind, is_endpoint_failure, may_retry},
+    failures::Failures,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
+    mistakes::Warned,
     pending_acks::PendingAcks,
     request::read_request,
     response::{self, AttemptError},
     slash_guard::SlashGuard,
+    token::Token,
     transaction_ids::TransactionIds,
-    transport::DynTransport,
+    transport::{DynTransport, Patience, Progress},
     write_age::{UnsettledWrites, WriteAge},
 };
 
 /// The state shared by all clones of a client.
 pub(crate) struct Sender {
     pub(crate) transport: Box<dyn DynTransport>,
-    pub(crate) authorization: Option<HeaderValue>,
+    /// Whether the transport is the client's own, which reports the progress of a request.
+    pub(crate) reports_progress: bool,
+    pub(crate) token: Option<Token>,
     pub(crate) endpoints: Balancer,
     /// `None` unless requests are sent to the leaders of their shards.
     pub(crate) leaders: Option<LeaderCache>,
@@ -47,6 +53,7 @@ pub(crate) struct Sender {
     pub(crate) lock_queues: LockQueues,
     /// `None` with a transport of the caller.
     pub(crate) slash_guard: Option<SlashGuard>,
+    pub(crate) warned: Warned,
     pub(crate) clock: Clock,
 }
 
@@ -109,7 +116,7 @@ impl Sender {
         let current = self.endpoints.current();
         let deadline = Instant::now() + self.try_timeout;
         let endpoint = self.endpoints.get(current);
-        let response = self.attempt(endpoint, Effect::Read, request, deadline);
+        let response = self.attempt(endpoint, request, Patience::until(deadline));
         match response
             .await
             .and_then(|response| response::parse_cluster(&response))
@@ -153,7 +160,7 @@ impl Sender {
         let mut attempts = 0;
         // The failure of an earlier attempt that left the outcome unknown.
         let mut open = None;
-        let mut server_problem = None;
+        let mut failures = Failures::default();
         let last = loop {
             attempts += 1;
             let at = match &leader {
@@ -162,14 +169,16 @@ impl Sender {
             };
             let start = self.clock.now();
             let deadline = || age.map_or(deadline, |age| age.deadline(start).min(deadline));
-            let response = self.attempt(at, effect, request.clone(), deadline());
+            let patience = self.patience(effect, deadline());
+            let patience = patience.before(untried + usize::from(leader.is_some()));
+            let response = self.attempt(at, request.clone(), patience);
             let read = |mut response: Response<Bytes>| {
                 if open.is_some() || start.age() >= PROXY_TIMEOUT_MIN {
                     response.extensions_mut().insert(FollowsOpenAttempt);
                 }
-                read(&response)
+                read(&response).map_err(|failure| response::blame_cut(failure, &response, at))
             };
-            let failure = match response.await.and_then(read) {
+            let mut failure = match response.await.and_then(read) {
                 Ok(response) => {
                     if leader.is_none() {
                         self.endpoints.record_response(endpoint);
@@ -178,9 +187,8 @@ impl Sender {
                 }
                 Err(failure) => failure,
             };
-            if let Kind::Problem(problem, _) = &failure.kind {
-                server_problem = Some(problem.clone());
-            }
+            let index = leader.is_none().then_some(endpoint);
+            failures.record(&mut failure.kind, index, self.endpoints.len());
             let is_open = failure.kind.outcome(effect) == Outcome::Unknown;
             if let Some(age) = age.filter(|_| is_open) {
                 age.record_open_attempt(start);
@@ -224,40 +232,79 @@ impl Sender {
                 open = Some(failure.kind);
             }
         };
-        Err(Error::after_attempts(last, open, effect, attempts).with_server_problem(server_problem))
+        let error = Error::after_attempts(last, open, effect, attempts);
+        let error = error.with_other_attempt(failures.most_telling());
+        Err(error.with_key_of(request.uri()))
     }
 
-    /// Sends `request` once to one endpoint, within the timeout of an attempt.
-    pub(crate) async fn attempt(
+    /// Sends `request` to the current endpoint, without retries. The other endpoints follow once each, for as long as
+    /// a failure `moves_on`.
+    pub(crate) async fn send_without_retries<A>(
         &self,
-        endpoint: &Endpoint,
         effect: Effect,
         request: Request<Bytes>,
-        deadline: Instant,
-    ) -> Result<Response<Bytes>, AttemptError> {
-        // Ending a write early gains nothing, because it cannot be retried.
-        let end = match effect {
-            Effect::Write => deadline,
-            Effect::Read | Effect::IdempotentWrite => {
-                deadline.min(Instant::now() + self.try_timeout)
+        patience: Patience,
+        read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
+        moves_on: fn(&Kind) -> bool,
+    ) -> Result<A, Error> {
+        let (mut index, count) = (self.endpoints.current(), self.endpoints.len());
+        let (mut untried, mut attempts, mut failures) = (count, 0, Failures::default());
+        loop {
+            (untried, attempts) = (untried - 1, attempts + 1);
+            let endpoint = self.endpoints.get(index);
+            let response = self.attempt(endpoint, request.clone(), patience.before(untried));
+            let mut failure = match response.await.and_then(|response| read(&response)) {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure.kind,
+            };
+            failures.record(&mut failure, Some(index), count);
+            if is_endpoint_failure(&failure) {
+                index = self.endpoints.fail_over(index);
             }
-        };
-        self.attempt_until(endpoint, request, end).await
+            if untried == 0 || !moves_on(&failure) || patience.has_ended() {
+                let error = Error::new(failure, effect, attempts);
+                return Err(error.with_other_attempt(failures.most_telling()));
+            }
+        }
     }
 
-    /// Sends `request` once to one endpoint, until `end`.
-    pub(crate) async fn attempt_until(
+    /// Returns the limits of an attempt of a call that ends at `deadline`.
+    pub(crate) fn patience(&self, effect: Effect, deadline: Instant) -> Patience {
+        match effect {
+            // Ending a write early gains nothing, because it cannot be retried.
+            Effect::Write => Patience::until(deadline),
+            Effect::Read | Effect::IdempotentWrite => Patience::new(deadline, self.try_timeout),
+        }
+    }
+
+    /// Sends `request` to one endpoint. It is sent again only if TranDB has refused a token that was renewed since.
+    async fn attempt(
         &self,
         endpoint: &Endpoint,
         mut request: Request<Bytes>,
-        end: Instant,
+        patience: Patience,
     ) -> Result<Response<Bytes>, AttemptError> {
-        if let Some(authorization) = &self.authorization {
-            request
-                .headers_mut()
-                .insert(AUTHORIZATION, authorization.clone());
+        if let Some(token) = &self.token {
+            let sent = token.authorize(&mut request);
+            if token.is_renewable() {
+                let response = self.guarded_exchange(endpoint, request.clone(), patience);
+                let response = Box::pin(response).await?;
+                if !(response::denies_access(&response) && token.renew(&sent)) {
+                    return Ok(response);
+                }
+                token.authorize(&mut request);
+            }
         }
-        let exchange = |request| self.exchange(endpoint, request, end);
+        self.guarded_exchange(endpoint, request, patience).await
+    }
+
+    async fn guarded_exchange(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+        patience: Patience,
+    ) -> Result<Response<Bytes>, AttemptError> {
+        let exchange = |request| self.exchange(endpoint, request, patience);
         match &self.slash_guard {
             Some(guard) if guard.applies_to(endpoint, &request) => {
                 Box::pin(guard.send(endpoint, request, exchange)).await
@@ -270,23 +317,30 @@ impl Sender {
         &self,
         endpoint: &Endpoint,
         mut request: Request<Bytes>,
-        end: Instant,
+        patience: Patience,
     ) -> Result<Response<Bytes>, AttemptError> {
         let (start, age) = (Instant::now(), request.extensions_mut().remove());
         // A suspend can come between the start of an attempt and its connection.
         let may_send = || age.as_ref().is_none_or(WriteAge::is_within_limit);
+        let progress = self.follow(&mut request);
         let mut sent = self.transport.send(endpoint, request);
-        match timeout_at(end, run_while(may_send, sent.as_mut())).await {
-            Ok(Some(Ok(response))) => Ok(response),
-            Ok(Some(Err(error))) => Err(AttemptError::from(Kind::Transport {
+        let sent = pin!(run_while(may_send, sent.as_mut()));
+        match patience.run(endpoint, progress.as_ref(), sent).await? {
+            Some(Ok(response)) => Ok(response),
+            Some(Err(error)) => Err(AttemptError::from(Kind::Transport {
                 endpoint: endpoint.clone(),
                 error,
             })),
-            Ok(None) | Err(_) => Err(AttemptError::from(Kind::TimedOut {
+            None => Err(AttemptError::from(Kind::TimedOut {
                 endpoint: endpoint.clone(),
-                after: end - start,
+                after: start.elapsed(),
             })),
         }
+    }
+
+    /// Returns the progress of `request`, if the transport reports it.
+    pub(crate) fn follow(&self, request: &mut Request<Bytes>) -> Option<Progress> {
+        self.reports_progress.then(|| Progress::attach(request))
     }
 }
 

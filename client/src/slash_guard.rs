@@ -80,6 +80,7 @@ impl SlashGuard {
                          the path on unchanged: in nginx, proxy_pass must end with the host or the port",
                 source: None,
             },
+            kind if kind.is_unsent() => kind,
             // The probe was refused for good, for example for its token. The request gets its own response.
             kind if !may_retry(Effect::Read, &kind) => return Ok(()),
             kind if may_retry(Effect::Write, &kind) => kind,

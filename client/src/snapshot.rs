@@ -111,9 +111,12 @@ impl Snapshot {
         let key = parse_key(key)?;
         let target = format!("{}?snapshot={}", path::of_key(&key), self.id);
         let request = read_request(Method::GET, &target)?;
-        self.client
-            .send(Some(&key), Effect::Read, request, response::parse_get)
-            .await
+        let read = response::parse_get;
+        match self.client.send(Some(&key), Effect::Read, request, read).await {
+            // A batch is JSON, in which a cut shows.
+            Err(error) if error.may_be_cut() => Ok(Box::pin(self.get_many([key])).await?.pop().flatten()),
+            found => found,
+        }
     }
 
     /// Like [`get`](Self::get), without the version.

@@ -90,8 +90,7 @@ impl StaleReader {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Stale<Option<Entry>>, Error> {
-        self.read(&path::of_key(&parse_key(key)?), response::parse_get)
-            .await
+        Ok(self.get_with_ttl(key).await?.map(|found| Some(found?.0)))
     }
 
     /// Like [`get`](Self::get), without the version.
@@ -107,11 +106,15 @@ impl StaleReader {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Stale<Option<(Entry, Option<Ttl>)>>, Error> {
-        self.read(
-            &path::of_key(&parse_key(key)?),
-            response::parse_get_with_ttl,
-        )
-        .await
+        let key = parse_key(key)?;
+        match self.read(&path::of_key(&key), response::parse_get_with_ttl).await {
+            // A page is JSON, in which a cut shows.
+            Err(error) if error.may_be_cut() => {
+                let page = Box::pin(self.list(key.as_str()).limit(1).values()).await?;
+                Ok(page.map(|page| response::first_entry(page, &key)))
+            }
+            found => found,
+        }
     }
 
     /// Like [`Client::get_many`], for any number of keys, but not at one moment. A long list takes several requests.

@@ -3,12 +3,16 @@
 //! Retries, failover, timeouts and errors work alike over the network ([`HttpTransport`]), with a
 //! service in the same process ([`TowerTransport`]) and over a simulated network.
 
+mod addresses;
+mod connector;
 mod http;
+mod patience;
 #[cfg(feature = "tls")]
 mod server_verifier;
 #[cfg(feature = "tls")]
 mod tls;
 mod tower;
+mod upload;
 
 use std::{error::Error as StdError, pin::Pin};
 
@@ -16,10 +20,13 @@ use ::http::{Request, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-pub(crate) use self::http::HttpOptions;
 #[cfg(feature = "tls")]
 pub(crate) use self::tls::TlsOptions;
 pub use self::{http::HttpTransport, tower::TowerTransport};
+pub(crate) use self::{
+    http::{HttpOptions, MayBeCut},
+    patience::{Patience, Progress},
+};
 use crate::Endpoint;
 
 /// Any error of a transport's library.
@@ -87,10 +94,13 @@ pub trait Transport: Send + Sync + 'static {
 
 /// The reason for a missing response.
 #[derive(Debug, thiserror::Error)]
-#[error("{}", self.stage.describe())]
+#[error("{text}")]
 pub struct TransportError {
     pub(crate) stage: Stage,
     pub(crate) timed_out: bool,
+    /// Whether TLS has refused a certificate, which no retry changes.
+    pub(crate) is_untrusted: bool,
+    text: &'static str,
     source: Option<BoxError>,
 }
 
@@ -134,10 +144,30 @@ impl TransportError {
         Self::new(Stage::ResponseTooLarge, None)
     }
 
+    /// TLS has refused the server's or the client's certificate.
+    #[cfg(feature = "tls")]
+    fn untrusted(source: impl Into<BoxError>) -> Self {
+        Self {
+            is_untrusted: true,
+            text: "no connection to the server, because a certificate was refused",
+            ..Self::not_sent(source)
+        }
+    }
+
+    /// The response has begun, but has stood still or outlasted its call.
+    fn unfinished() -> Self {
+        Self {
+            text: "only a part of the response has arrived in time",
+            ..Self::new(Stage::MaybeSent, None)
+        }
+    }
+
     fn new(stage: Stage, source: Option<BoxError>) -> Self {
         Self {
             stage,
             timed_out: false,
+            is_untrusted: false,
+            text: stage.describe(),
             source,
         }
     }

@@ -187,6 +187,7 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.client.warn_if_in_function();
         Box::pin(async move {
             let key = self.key.map_err(invalid_key)?;
             let operand = self
@@ -214,6 +215,7 @@ impl IntoFuture for SetTtl {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.client.warn_if_in_function();
         Box::pin(async move {
             let key = self.key.map_err(invalid_key)?;
             let method = self.ttl.map_or(Method::DELETE, |_| Method::POST);
@@ -247,7 +249,7 @@ fn parse_has_value(response: &Response<Bytes>) -> Result<bool, AttemptError> {
 
 fn parse_new_value(response: &Response<Bytes>) -> Result<Option<Bytes>, AttemptError> {
     let value = match response.status() {
-        StatusCode::OK => Some(response.body().clone()),
+        StatusCode::OK => Some(response::whole_body(response)?),
         StatusCode::NO_CONTENT => None,
         _ => return Err(response::to_attempt_error(response)),
     };

@@ -230,7 +230,7 @@ impl Delete {
         self
     }
 
-    async fn send(self) -> Result<(), Error> {
+    pub(crate) async fn send(self) -> Result<(), Error> {
         let key = self
             .key
             .map_err(|error| Error::not_sent(Kind::InvalidKey(error), Effect::Write))?;
@@ -305,6 +305,7 @@ impl IntoFuture for Put {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.client.warn_if_in_function();
         Box::pin(self.send())
     }
 }
@@ -314,6 +315,7 @@ impl IntoFuture for Delete {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
+        self.client.warn_if_in_function();
         Box::pin(self.send())
     }
 }

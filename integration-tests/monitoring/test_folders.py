@@ -65,12 +65,24 @@ def test_pages_have_fifty_rows_within_a_prefix(page, node):
     names(page).to_have_text(rows[:50])
 
 
-def test_links_and_history_lead_to_folders_and_keys(page, node):
-    node.put("a/b c/d#é", b"deep")
+def test_tuple_keys_have_folders(page, node):
+    node.put_all(["user#!a7#", "user#!a7#name#", "user#!a8#"], "x")
     page.goto(f"{node.url}/#/keys")
-    for name in ["a/", "b c/", "d#é"]:
+    click(page, "user#")
+    names(page).to_have_text(["!a7#", "!a8#"])
+    totals(page).to_have_text(["2 keys · 2 B", "1 B"])
+    click(page, "!a8#")
+    page.reload()
+    expect(page.locator("#key")).to_have_value("user#!a8#")
+    expect(page.locator("#path a")).to_have_text(["All keys", "user#"])
+
+
+def test_links_and_history_lead_to_folders_and_keys(page, node):
+    node.put("a/b c/d?é", b"deep")
+    page.goto(f"{node.url}/#/keys")
+    for name in ["a/", "b c/", "d?é"]:
         click(page, name)
-    expect(page).to_have_url(f"{node.url}/#/keys?key=a/b+c/d%23%C3%A9")
+    expect(page).to_have_url(f"{node.url}/#/keys?key=a/b+c/d%3F%C3%A9")
     page.reload()
     expect(page.get_by_label("Value")).to_have_value("deep")
     expect(page.locator("#path a")).to_have_text(["All keys", "a/", "b c/"])

@@ -40,8 +40,10 @@ fn add_command(names: &mut BTreeSet<String>, binary: &Path, command: &[&str]) {
                 names.insert(format!("exit code {name} {first}"));
             }
             // Descriptions of longer commands are indented further.
-            "Commands:"
-                if line.starts_with("  ") && !line.starts_with("   ") && first != "help" =>
+            _ if section.starts_with("Commands")
+                && line.starts_with("  ")
+                && !line.starts_with("   ")
+                && first != "help" =>
             {
                 names.insert(format!("command {name} {first}"));
                 add_command(names, binary, &[command, &[first]].concat());

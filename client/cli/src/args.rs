@@ -19,6 +19,7 @@ use crate::{
         token::TokenCommand,
         txn, updates, verify, watch,
     },
+    help,
     options::{
         global::{Global, parse_endpoints},
         ineffective,
@@ -49,11 +50,11 @@ Examples:
   put user/1 Ada'                            writes only if the check holds
   trandb put --if-version e1-2f user/1 Grace
   trandb export user/ --output users.jsonl
-  trandb --endpoint 10.0.0.2:8080 import --input users.jsonl";
+  trandb --endpoint 10.0.0.2:8080 import users.jsonl";
 
 /// Read and write the keys of a TranDB database, and administer the database
 #[derive(Debug, Parser)]
-#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP, max_term_width = 100)]
+#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP, max_term_width = help::WIDTH_MAX)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -64,7 +65,7 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Parses the command line and the environment. Ends the process if they are not understood.
     pub(crate) fn read() -> Self {
-        let matches = without_empty_variables(Self::command()).get_matches();
+        let matches = help::with_groups(without_empty_variables(Self::command())).get_matches();
         let arguments = ineffective::refuse(&Self::command(), &matches)
             .and_then(|()| Self::from_arg_matches(&matches))
             .and_then(Self::with_endpoints);
@@ -210,7 +211,7 @@ pub(crate) enum Command {
     Completions(completions::Options),
     /// Print the server's limits
     Limits,
-    /// Check whether the server is ready; the exit code is 5 if it is not
+    /// Check whether a server of --endpoint is ready; the exit code is 5 if none is
     Status,
 }
 

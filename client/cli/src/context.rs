@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, time::Duration};
 
 use tokio::time::timeout;
-use trandb_client::{Client, RetryPolicy};
+use trandb_client::{Client, Endpoint, RetryPolicy};
 
 use crate::{
     failure::Failure,
@@ -34,6 +34,18 @@ impl Context {
     /// Returns a client that tries each endpoint only once, for a request that is not worth a wait.
     pub(crate) fn client_without_retries(&self, global: &Global) -> Result<Client, Failure> {
         build_client(global, &self.credentials, 0)
+    }
+
+    /// Returns a client of one endpoint, without retries.
+    pub(crate) fn client_of(
+        &self,
+        global: &Global,
+        endpoint: &Endpoint,
+    ) -> Result<Client, Failure> {
+        self.client_without_retries(&Global {
+            endpoint: vec![endpoint.clone()],
+            ..global.clone()
+        })
     }
 }
 

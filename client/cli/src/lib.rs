@@ -19,6 +19,7 @@ mod args;
 mod commands;
 mod context;
 mod failure;
+mod help;
 mod io;
 mod options;
 
@@ -65,6 +66,7 @@ fn run(global: &Global, command: Command) -> Result<(), Failure> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .on_thread_start(lock::signals::unblock_child_exits)
         .build()
         .map_err(|error| Failure::local("cannot start", &error))?;
     let result = runtime.block_on(async {
@@ -97,8 +99,8 @@ async fn dispatch(
         Command::Watch(options) => watch::watch(context.get()?, options).await,
         Command::Snapshot(command) => snapshot::run(context.get()?, command).await,
         Command::Session(command) => session::run(context.get()?, command).await,
-        Command::Lock(options) => lock::lock(context, options).await,
-        Command::Elect(options) => lock::elect(context, options).await,
+        Command::Lock(options) => lock::lock(context, global, options).await,
+        Command::Elect(options) => lock::elect(context, global, options).await,
         Command::Export(options) => export::export(context.get()?, &options).await,
         Command::Import(options) => import::import(context.get()?, &options).await,
         Command::Backup(options) => backup::run(global, &options).await,
@@ -126,6 +128,6 @@ async fn dispatch(
         Command::Shell(options) => shell::run(context.get()?, global, self::command(), &options),
         Command::Completions(options) => completions::print(self::command(), &options),
         Command::Limits => server::limits(context.get()?).await,
-        Command::Status => server::status(context.get()?).await,
+        Command::Status => server::status(context.get()?, global).await,
     }
 }

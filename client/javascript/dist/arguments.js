@@ -10,6 +10,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 /** The type of the options that no other check covers. The string "false" must not count as true. */ const OPTION_TYPES = new Map([
   ...[
     "all",
+    "bigint",
     "consistent",
     "exists",
     "initial",

@@ -8,8 +8,13 @@ export declare class KeyValue {
     get text(): string;
     /** The value as a decimal integer of 64 bits. Any other value throws the code `not_an_integer`. */
     get integer(): bigint;
-    /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */
-    json<T = unknown>(): T;
+    /**
+     * Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. With `bigint`, an integer that a number would
+     * change becomes a `bigint`, which `putJson` writes back. Invalid UTF-8 throws a `SyntaxError`.
+     */
+    json<T = unknown>(options?: {
+        readonly bigint?: boolean;
+    }): T;
 }
 /** A stored key with its value and version. */
 export declare class Entry extends KeyValue {
@@ -39,8 +44,6 @@ export interface Row {
 }
 /** Decodes the value of `key`. Invalid bytes become U+FFFD, with a warning. */
 export declare function textOf(key: string, value: Uint8Array): string;
-/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */
-export declare function jsonTextOf({ key, value }: KeyValue): string;
 export declare function valueOfRow({ text, value }: Row): Uint8Array | undefined;
 export declare function entryOfRow(row: Row): Entry | null;
 /** Parses an integer as the server does. */

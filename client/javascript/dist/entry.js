@@ -1,6 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { checkFields } from "./arguments.js";
 import { decodeBase64, decodeUtf8, decodeValidUtf8, encodeUtf8 } from "./bytes.js";
 import { TranDBError } from "./errors.js";
+import { jsonTextOf, parseExactly } from "./json.js";
 import { warnOnce } from "./warnings.js";
 /** A key with its value. */ export class KeyValue {
   key;
@@ -19,8 +21,14 @@ import { warnOnce } from "./warnings.js";
       code: "not_an_integer"
     });
   }
-  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */ json() {
-    return JSON.parse(jsonTextOf(this));
+  /**
+   * Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. With `bigint`, an integer that a number would
+   * change becomes a `bigint`, which `putJson` writes back. Invalid UTF-8 throws a `SyntaxError`.
+   */
+  json(options = {}) {
+    return checkFields(options, [
+      "bigint"
+    ]).bigint ? parseExactly(this, true) : JSON.parse(jsonTextOf(this));
   }
 }
 /** A stored key with its value and version. */ export class Entry extends KeyValue {
@@ -40,11 +48,6 @@ import { warnOnce } from "./warnings.js";
   if (text !== undefined) return text;
   warnOnce("invalid text", `the value of ${JSON.stringify(key)} is not UTF-8, so its text has lost bytes. Use the property value.`);
   return decodeUtf8(value);
-}
-/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */ export function jsonTextOf({ key, value }) {
-  const text = decodeValidUtf8(value);
-  if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
-  return text;
 }
 export function valueOfRow({ text, value }) {
   if (typeof text === "string") return encodeUtf8(text);

@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { kindOf } from "./arguments.js";
-import { jsonTextOf } from "./entry.js";
+import { decodeValidUtf8 } from "./bytes.js";
 import { InvalidArgumentError } from "./errors.js";
 const EXACT_KINDS = [
   "Null",
@@ -9,9 +9,10 @@ const EXACT_KINDS = [
   "Array",
   "Object"
 ];
-/** Matches every text that has an inexact integer or an infinite number, and few others. */ const LARGE_NUMBER = /\d{16}|\d[eE]\+?\d{3,}\s*([,\]}]|$)/;
+/** Matches every text that has an integer beyond 2⁵³ or an infinite number, and few others. */ const LARGE_NUMBER = /\d{16}|\d[eE]\+?\d{2,}\s*([,\]}]|$)/;
 const LONE_SURROGATE_ESCAPE = /\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]/i;
 /** Every decimal number with this many digits comes back from a double unchanged. */ const DOUBLE_DIGITS = 15;
+/** Begins a string that carries a `bigint` through `JSON`. It is random, so that no real string begins with it. */ const BIGINT_MARK = `bigint${Math.random().toString(36).slice(2)}:`;
 /** Like `JSON.stringify`, but refuses values that it would turn into others, such as `NaN` or a `Map`. */ export function toJson(value) {
   let text;
   try {
@@ -28,16 +29,8 @@ const LONE_SURROGATE_ESCAPE = /\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c
     });
   }
   // Without an exponent, other languages would read 6.02214e20 as an integer that differs from it.
-  let [exact, end] = [
-    "",
-    0
-  ];
-  for (const { 0: token, index } of largeNumbers(text)){
-    if (!isInexactInteger(token)) continue;
-    exact += text.slice(end, index) + Number(token).toExponential();
-    end = index + token.length;
-  }
-  return exact + text.slice(end);
+  text = replaceLargeNumbers(text, (token)=>isInexactInteger(token) ? Number(token).toExponential() : token);
+  return text.includes(BIGINT_MARK) ? text.replace(new RegExp(`"${BIGINT_MARK}(-?\\d+)"`, "g"), "$1") : text;
 }
 function refuseInexact(name, value) {
   // `value` is the result of any `toJSON`. That of the caller's own class is meant, unlike that of a Date or a Buffer.
@@ -46,29 +39,52 @@ function refuseInexact(name, value) {
   if (typeof value === "number" && mayBeRoundedInteger(value)) {
     throw new TypeError(`it contains ${BigInt(value)}, which would become ${value}`);
   }
+  // A small bigint would come back as a number.
+  if (typeof value === "bigint" && !Number.isSafeInteger(Number(value))) return BIGINT_MARK + value;
   if (Number.isFinite(value) || EXACT_KINDS.includes(kindOf(value))) return value;
   // A property that is left out is still `undefined` for its reader.
   if (value === undefined && !Array.isArray(this)) return value;
   throw new TypeError(`it contains ${typeof value === "number" ? value : kindOf(value)}`);
 }
 /** Like `JSON.parse`, but refuses values that would change, or that the other clients refuse. */ export function fromJson(found) {
-  if (!found) return null;
+  return found ? parseExactly(found, false) : null;
+}
+/** Like `fromJson`. With `allowsBigints`, each large integer that a number cannot write back becomes a `bigint`. */ export function parseExactly(found, allowsBigints) {
   const text = jsonTextOf(found);
   const value = JSON.parse(text);
-  const refuse = (what)=>new RangeError(`The JSON of ${JSON.stringify(found.key)} has ${what}: parse its text.`);
+  const refuse = (what, advice = "parse its text")=>new RangeError(`The JSON of ${JSON.stringify(found.key)} has ${what}: ${advice}.`);
   if (hasLoneSurrogate(text)) throw refuse("a lone surrogate");
-  for (const [token] of largeNumbers(text)){
-    if (isInexactInteger(token)) throw refuse("an integer too large for a number");
-    if (!Number.isFinite(Number(token))) throw refuse("a number that would become Infinity");
-  }
-  return value;
+  const marked = replaceLargeNumbers(text, (token)=>{
+    if (isInexactInteger(token)) {
+      if (allowsBigints) return `"${BIGINT_MARK}${token}"`;
+      throw refuse("an integer too large for a number", "call json({ bigint: true }) on the result of get");
+    }
+    const number = Number(token);
+    if (!Number.isFinite(number)) throw refuse("a number that would become Infinity");
+    return allowsBigints && mayBeRoundedInteger(number) ? `"${BIGINT_MARK}${BigInt(number)}"` : token;
+  });
+  return marked === text ? value : JSON.parse(marked, reviveBigint);
 }
-/** Returns the numbers of valid JSON without their signs, or none if it has no large number. */ function largeNumbers(text) {
-  if (!LARGE_NUMBER.test(text)) return [];
-  const tokens = text.replace(/\\./g, "__").matchAll(/"[^"]*"|\d[\d.eE+-]*/g);
-  return [
-    ...tokens
-  ].filter(([token])=>!token.startsWith('"'));
+function reviveBigint(_name, value) {
+  return typeof value === "string" && value.startsWith(BIGINT_MARK) ? BigInt(value.slice(BIGINT_MARK.length)) : value;
+}
+/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */ export function jsonTextOf({ key, value }) {
+  const text = decodeValidUtf8(value);
+  if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
+  return text;
+}
+/** Replaces each number of valid JSON, unless the JSON has no large number. */ function replaceLargeNumbers(text, replace) {
+  if (!LARGE_NUMBER.test(text)) return text;
+  let [replaced, end] = [
+    "",
+    0
+  ];
+  for (const { 0: token, index } of text.replace(/\\./g, "__").matchAll(/"[^"]*"|-?\d[\d.eE+-]*/g)){
+    if (token.startsWith('"')) continue;
+    replaced += text.slice(end, index) + replace(token);
+    end = index + token.length;
+  }
+  return replaced + text.slice(end);
 }
 function hasLoneSurrogate(text) {
   return text.includes("\\u") && LONE_SURROGATE_ESCAPE.test(text.replaceAll("\\\\", "__"));

@@ -1,5 +1,7 @@
+import { checkFields } from "./arguments.ts";
 import { decodeBase64, decodeUtf8, decodeValidUtf8, encodeUtf8 } from "./bytes.ts";
 import { TranDBError } from "./errors.ts";
+import { jsonTextOf, parseExactly } from "./json.ts";
 import { warnOnce } from "./warnings.ts";
 
 /** A key with its value. */
@@ -24,9 +26,12 @@ export class KeyValue {
     throw new TranDBError(`The value of ${JSON.stringify(this.key)} is not an integer.`, { code: "not_an_integer" });
   }
 
-  /** Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. Invalid UTF-8 throws a `SyntaxError`. */
-  json<T = unknown>(): T {
-    return JSON.parse(jsonTextOf(this));
+  /**
+   * Parses the value by `JSON.parse`, which rounds integers beyond 2⁵³. With `bigint`, an integer that a number would
+   * change becomes a `bigint`, which `putJson` writes back. Invalid UTF-8 throws a `SyntaxError`.
+   */
+  json<T = unknown>(options: { readonly bigint?: boolean } = {}): T {
+    return checkFields(options, ["bigint"]).bigint ? parseExactly(this, true) : JSON.parse(jsonTextOf(this));
   }
 }
 
@@ -76,13 +81,6 @@ export function textOf(key: string, value: Uint8Array): string {
     `the value of ${JSON.stringify(key)} is not UTF-8, so its text has lost bytes. Use the property value.`,
   );
   return decodeUtf8(value);
-}
-
-/** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */
-export function jsonTextOf({ key, value }: KeyValue): string {
-  const text = decodeValidUtf8(value);
-  if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
-  return text;
 }
 
 export function valueOfRow({ text, value }: Row): Uint8Array | undefined {

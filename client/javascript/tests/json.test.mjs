@@ -34,6 +34,20 @@ test("JSON values match the shared vectors", async (t) => {
   }
 });
 
+test("with bigint, the vectors' large integers are kept too", async (t) => {
+  const { client } = await start(t);
+  const { kept, kept_or_refused } = await readCases("json-values.json");
+  for (const { text } of [...kept, ...kept_or_refused.filter((one) => one.is_large_integer)]) {
+    await client.put("k", text);
+    await client.putJson("k", (await client.get("k")).json({ bigint: true }));
+    assert.deepEqual(parseExactly(await textOf(client, "k")), parseExactly(text));
+  }
+  const order = { id: -(2n ** 53n) - 1n, count: 2, note: "9007199254740993" };
+  await client.putJson("k", order);
+  assert.deepEqual((await client.begin().get("k")).json({ bigint: true }), order);
+  await assert.rejects(client.getJson("k"), /bigint: true/);
+});
+
 test("no reader of JSON replaces invalid bytes", async (t) => {
   const { client } = await start(t);
   await client.put("shop", Buffer.from('"Zürich"', "latin1"));

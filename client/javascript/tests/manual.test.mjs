@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
-import { key, UnmetConditionError } from "trandb";
+import { UnmetConditionError } from "trandb";
 import { codeBlocks, collect, eventually, putAll, ROOT, runModule, start, textOf, times } from "./support.mjs";
 
 const RECIPES = "docs/building/recipes";
@@ -54,23 +54,11 @@ test("an address has one user", async (t) => {
   }
 });
 
-test("each job is claimed once", async (t) => {
-  const client = await faulty(t);
-  const jobs = await times(24, (number) => `job ${number}`);
-  await Promise.all(jobs.map((job) => recipes.append(client, job)));
-  const claimed = [];
-  await times(3, async (worker) => {
-    for (let job; (job = await recipes.claim(client, worker));) claimed.push(job);
-  });
-  assert.deepEqual(claimed.sort(), jobs.sort());
-  assert.deepEqual(Object.values(await values(client, "claimed/")).sort(), jobs);
-});
-
 test("the index follows users that move", async (t) => {
   const client = await faulty(t);
-  const [ids, cities] = [[9, 10, 11], ["York", "York#2"]];
+  const [ids, cities] = [[9, 10, 11], ["York", "York/2"]];
   await times(12, (move) => recipes.saveUser(client, ids[move % 3], { city: cities[move % 2] }));
-  const users = await Promise.all(ids.map((id) => client.getJson(key("user", id))));
+  const users = await Promise.all(ids.map((id) => client.getJson(`user/${String(id).padStart(10, "0")}`)));
   for (const city of cities) {
     assert.deepEqual(await recipes.usersIn(client, city), ids.filter((_, index) => users[index].city === city));
   }
@@ -78,35 +66,11 @@ test("the index follows users that move", async (t) => {
 
 test("an order is paid once", async (t) => {
   const client = await faulty(t);
-  await client.put(key("balance", "ada"), "100");
+  await client.put("account/ada", "100");
   const paid = await times(8, (copy) => recipes.pay(client, copy % 2, "ada", "bob", 40));
   assert.equal(paid.filter(Boolean).length, 2);
   await assert.rejects(recipes.pay(client, 2, "ada", "bob", 40), UnmetConditionError);
-  assert.deepEqual(await values(client, key("balance")), { "ada#": "20", "bob#": "80" });
-});
-
-test("16 workers wait for jobs, run each once, and take over that of a dead worker", async (t) => {
-  const server = await start(t, { faults: FAULTS });
-  const { client } = server;
-  await recipes.push(client, "orphan");
-  const dead = await client.session({ ttl: 3600 });
-  assert.equal((await recipes.pop(client, dead)).job.text, "orphan");
-  const controller = new AbortController();
-  const handle = t.mock.fn((tx, job) => tx.add(`done/${job}`));
-  const options = { ttl: 3600, signal: controller.signal };
-  const workers = times(
-    16,
-    () => assert.rejects(recipes.work(server.connect(), handle, options), { name: "AbortError" }),
-  );
-  await times(23, (job) => recipes.push(client, `${job}`));
-  await eventually(async () => await client.count("done/") >= 23);
-  assert.equal(await client.get("done/orphan"), null);
-  await dead.close();
-  await eventually(async () => await client.count(key("queue")) === 0);
-  controller.abort();
-  await workers;
-  assert.deepEqual(Object.values(await values(client, "done/")), Array(24).fill("1"));
-  assert.ok(handle.mock.callCount() <= 1.5 * 24, `${handle.mock.callCount()} runs`);
+  assert.deepEqual(await values(client, "account/"), { ada: "20", bob: "80" });
 });
 
 test("a deposed leader ends, and the other candidate follows", async (t) => {

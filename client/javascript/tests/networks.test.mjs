@@ -1,4 +1,4 @@
-// The client on links that are slow, silent or cut, and under a tracer.
+// Cases of networks that only JavaScript has. `integration-tests/networks` has those of all clients.
 
 import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
@@ -12,8 +12,6 @@ import { InvalidArgumentError } from "trandb";
 import { listen, open, problem, refusingEndpoint, start, textOf, times } from "./support.mjs";
 
 const ETAG = { etag: '"e1-1"' };
-/** The options that choose each transport of Node. */
-const TRANSPORTS = [{}, { fetch }];
 
 /** Stops the client's clock and timers, and returns the function that advances them. */
 function stopTime(t) {
@@ -48,7 +46,7 @@ test("a tracer that copies the headers loses none", async (t) => {
   assert.ok(traced.mock.callCount() > 0);
 });
 
-test("a body that only the connection ends is a value only if it is whole", async (t) => {
+test("with fetch, a body that only the connection ends is a value only if it is whole", async (t) => {
   const { client, url } = await start(t);
   await client.putMany({ k: "the value", kk: "" }, { ttl: 5000 });
   let lostBytes;
@@ -59,17 +57,15 @@ test("a body that only the connection ends is a value only if it is whole", asyn
     socket.end(body.subarray(0, body.length - lostBytes));
   });
   const endpoint = await listen(t, proxy);
-  for (const options of TRANSPORTS) {
-    const behind = open(t, endpoint, { ...options, retries: 0 });
-    lostBytes = 3;
-    await assert.rejects(behind.get("k"), { name: "UnavailableError", message: /cut off/ });
-    lostBytes = 0;
-    const { text, ttl } = await behind.get("k");
-    assert.deepEqual([text, ttl > 4000], ["the value", true]);
-  }
+  const behind = open(t, endpoint, { fetch, retries: 0 });
+  lostBytes = 3;
+  await assert.rejects(behind.get("k"), { name: "UnavailableError", message: /cut off/ });
+  lostBytes = 0;
+  const { text, ttl } = await behind.get("k");
+  assert.deepEqual([text, ttl > 4000], ["the value", true]);
 });
 
-test("an attempt lasts while its response arrives, up to the call's time limit", async (t) => {
+test("with fetch, an attempt lasts while its response arrives, up to the call's time limit", async (t) => {
   const advance = stopTime(t);
   let steps;
   const server = http.createServer(async (_, response) => {
@@ -78,15 +74,13 @@ test("an attempt lasts while its response arrives, up to the call's time limit",
     response.end();
   });
   const endpoint = await listen(t, server);
-  for (const options of TRANSPORTS) {
-    const client = open(t, endpoint, { ...options, timeoutMs: 1000, retries: 0 });
-    steps = [300, 300, 300];
-    assert.equal(await textOf(client, "k"), "xxx");
-    steps = [300, 400];
-    await assert.rejects(client.get("k"), /stood still for 400 ms/);
-    steps = [300, 300, 300, 300];
-    await assert.rejects(client.get("k"), /not ended within the call's timeoutMs/);
-  }
+  const client = open(t, endpoint, { fetch, timeoutMs: 1000, retries: 0 });
+  steps = [300, 300, 300];
+  assert.equal(await textOf(client, "k"), "xxx");
+  steps = [300, 400];
+  await assert.rejects(client.get("k"), /stood still for 400 ms/);
+  steps = [300, 300, 300, 300];
+  await assert.rejects(client.get("k"), /not ended within the call's timeoutMs/);
 });
 
 test("an attempt lasts while its request leaves", async (t) => {
@@ -128,16 +122,14 @@ test("a call reaches the last endpoint behind many silent ones", async (t) => {
   assert.deepEqual(await call, {});
 });
 
-test("a write without a connection has not happened", async (t) => {
+test("a write without a connection has not happened, even with mayResend", async (t) => {
   const withoutHandshake = `https://${await listen(t, createServer())}`;
   const lookup = resolveBy(t, () => new Promise(() => {}));
   for (const endpoint of ["db.invalid:1", withoutHandshake]) {
-    for (const mayResend of [false, true]) {
-      const client = open(t, endpoint, { attemptTimeoutMs: 50, retries: 0, mayResend });
-      await times(3, () => assert.rejects(client.add("n"), { name: "UnavailableError", message: /no connection/ }));
-    }
+    const client = open(t, endpoint, { attemptTimeoutMs: 50, retries: 0, mayResend: true });
+    await times(3, () => assert.rejects(client.add("n"), { name: "UnavailableError", message: /no connection/ }));
   }
-  assert.equal(lookup.mock.callCount(), 2, "the calls of a client share a lookup");
+  assert.equal(lookup.mock.callCount(), 1, "the calls of a client share a lookup");
 });
 
 test("the error of a name has those of its addresses", async (t) => {

@@ -1,11 +1,8 @@
 import assert from "node:assert/strict";
 import { readFile, writeFile } from "node:fs/promises";
-import dns from "node:dns";
 import { join } from "node:path";
 import { test } from "node:test";
-import { createServer } from "node:tls";
 import {
-  listen,
   open,
   PATIENT,
   refusingEndpoint,
@@ -73,29 +70,13 @@ test("Deno sends nothing to HTTP_PROXY", async (t) => {
   assert.equal(await run("deno", ["eval", "--quiet", program], { env }), "1\n");
 });
 
-test("a refused certificate is no reason to retry, but another endpoint is tried", async (t) => {
-  const [[stranger], [endpoint, options]] = await times(2, () => startSecured(t));
-  const refusal = { name: "TranDBError", retryable: false, outcome: "not_committed", message: /^(?!.*attempts).*cert/ };
-  await assert.rejects(open(t, stranger, { ...options, retries: 1 }).put("app/1", ""), refusal);
-  await open(t, [stranger, endpoint], options).put("app/1", "");
+test("in Deno a refused certificate is no reason to retry", async (t) => {
+  const [[stranger], [, options]] = await times(2, () => startSecured(t));
   const program = `
     import { Client } from "./dist/index.js";
     const client = new Client("${stranger}", ${JSON.stringify({ ...PATIENT, ...options, retries: 1 })});
     console.log(await client.add("app/n").catch(({ name }) => name));`;
   assert.equal(await run("deno", ["eval", "--quiet", program]), "TranDBError\n");
-});
-
-test("a server's certificate may be the authority, and its name may have a final dot", async (t) => {
-  const folder = await temporaryFolder(t);
-  await trandb("certs", folder, "--host", "db.invalid");
-  const [cert, key] = await Promise.all(["server.pem", "server.key"].map((name) => readFile(join(folder, name))));
-  const server = createServer({ cert, key }, (socket) => {
-    const { servername: name } = socket;
-    socket.end(`HTTP/1.1 200 OK\r\netag: "e1-1"\r\ncontent-length: ${name.length}\r\n\r\n${name}`);
-  });
-  const port = (await listen(t, server)).split(":")[1];
-  t.mock.method(dns, "lookup", (_name, _options, callback) => callback(null, [{ address: "127.0.0.1", family: 4 }]));
-  assert.equal(await textOf(open(t, `db.invalid.:${port}`, { tls: { ca: cert }, retries: 0 }), "k"), "db.invalid");
 });
 
 test("a refusal names the key", async (t) => {
@@ -109,7 +90,7 @@ test("a refusal names the key", async (t) => {
   }
 });
 
-test("a renewed token file is read again", async (t) => {
+test("concurrent calls all get a renewed token", async (t) => {
   const [endpoint, { token, tls }] = await startSecured(t);
   const tokenFile = join(await temporaryFolder(t), "token");
   await writeFile(tokenFile, "revoked\n");

@@ -91,8 +91,8 @@ def test_a_uuid_is_a_part_by_its_text():
     assert trandb.key("user", id) == trandb.key("user", str(id))
 
 
-def json_cases(kind):
-    cases = JSON_VALUES[kind]
+def json_cases(kind, flag="name"):
+    cases = [case for case in JSON_VALUES[kind] if flag in case]
     values = [bytes.fromhex(case["hex"]) if "hex" in case else case["text"].encode() for case in cases]
     return pytest.mark.parametrize("stored", values, ids=[case["name"] for case in cases])
 
@@ -105,6 +105,11 @@ def write_back(db, stored):
 
 @json_cases("kept")
 def test_json_is_kept(db, stored):
+    write_back(db, stored)
+
+
+@json_cases("kept_or_refused", "is_large_integer")
+def test_a_large_integer_is_kept(db, stored):
     write_back(db, stored)
 
 

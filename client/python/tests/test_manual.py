@@ -5,7 +5,6 @@ import random
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
@@ -68,66 +67,24 @@ def test_an_address_has_one_user(db):
     assert sorted(values(db, "user/").items()) == sorted((user, email) for email, user in values(db, "email/").items())
 
 
-def test_each_job_is_claimed_once(db):
-    def work(worker):
-        for number in range(8):
-            recipes.append(db, f"{worker}{number}")
-        return list(iter(lambda: recipes.claim(db, worker), None))
-
-    claimed = sorted(job for part in in_parallel(work, "abc") for job in part)
-    assert claimed == sorted(values(db, "claimed/").values()) == [f"{w}{n}" for w in "abc" for n in range(8)]
-    assert db.get("jobs-appended").text == "24"
-
-
 def test_the_index_follows_its_users(db):
     def move(seed):
         draw = random.Random(seed)
         for _ in range(8):
             recipes.save_user(db, draw.choice(ids), {"city": draw.choice(cities)})
 
-    ids, cities = [2, 9, 10, 100], ["York", "York#2"]
+    ids, cities = [2, 9, 10, 100], ["York", "York/2", "York%2F2"]
     in_parallel(move, range(4))
     for city in cities:
-        assert recipes.users_in(db, city) == [id for id in ids if db.get_json(trandb.key("user", id))["city"] == city]
+        assert recipes.users_in(db, city) == [id for id in ids if db.get_json(f"user/{id:010}")["city"] == city]
 
 
 def test_an_order_is_paid_once(db):
-    db.put(trandb.key("balance", "ada"), "100")
+    db.put("account/ada", "100")
     paid = in_parallel(lambda _: sum(recipes.pay(db, order, "ada", "bob", 30) for order in "abc"), range(4))
     with pytest.raises(trandb.UnmetConditionError):
         recipes.pay(db, "d", "ada", "bob", 30)
-    assert sum(paid) == 3 and values(db, "balance#") == {"ada#": "10", "bob#": "90"}
-
-
-def test_sixteen_workers_run_each_job_once():
-    def handle(tx, job):
-        runs.append(job)
-        tx.add(f"done/{job}")
-
-    runs, jobs = [], [str(number) for number in range(32)]
-    # The rival of the fault `conflict` would take the locks away.
-    with TestServer(faults="cut=5%,seed=7") as server, ThreadPoolExecutor(16) as threads, ExitStack() as stack:
-        db, *clients = (stack.enter_context(server.client(**PATIENT, transport=None)) for _ in range(17))
-        workers = [threads.submit(recipes.work, client, handle, 1000) for client in clients]
-        for job in jobs:
-            recipes.push(db, job)
-        eventually(lambda: db.count("done/") == len(jobs))
-        assert not any(worker.done() for worker in workers) and values(db, "done/") == dict.fromkeys(jobs, "1")
-    assert sorted(runs) == sorted(jobs)
-
-
-def test_the_job_of_a_dead_worker_comes_again(server, rival):
-    recipes.push(rival, "job")
-    with ThreadPoolExecutor() as threads, server.client(**PATIENT) as db:
-        first = rival.session(1000)
-        _, claim = recipes.pop(rival, first)
-        second = threads.submit(recipes.pop, db, db.session(1000))
-        eventually(lambda: db.get(trandb.key("queue-turn")))
-        assert not second.done()
-        db.session_by_id(first.id).close()
-        assert second.result(TIMEOUT)[0].text == "job"
-        with pytest.raises(trandb.UnmetConditionError):
-            rival.transaction(lambda tx: tx.require(claim))
+    assert sum(paid) == 3 and values(db, "account/") == {"ada": "10", "bob": "90"}
 
 
 def test_a_deposed_leader_counts_no_round(db):

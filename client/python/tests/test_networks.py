@@ -1,7 +1,8 @@
-"""Names, addresses, slow links, cut connections and certificates, for each way of doing I/O."""
+"""Cases of networks that only Python has. `integration-tests/networks` has those of all clients."""
 
 import asyncio
 import inspect
+import json
 import pickle
 import socket
 import ssl
@@ -18,8 +19,10 @@ from trandb import Check, Write
 from trandb.testing import TestServer
 
 UNFRAMED = b'HTTP/1.0 200 OK\r\nETag: "e1-1"\r\n\r\nvalue'
+FRAMED = UNFRAMED.replace(b"\r\n", b"\r\nContent-Length: 5\r\n", 1)
 ONCE = PATIENT | {"retries": 0}
 BUILT_IN = pytest.mark.parametrize("connect", ["blocking", "asyncio"], indirect=True)
+TRANSPORT = pytest.mark.parametrize("connect", ["transport"], indirect=True)
 
 
 @pytest.fixture
@@ -95,16 +98,45 @@ def serve(stack, respond, count=1, host="127.0.0.1", family=socket.AF_INET):
     return listener.getsockname()[1]
 
 
-def respond_and_close(connection):
+def respond_and_close(connection, response=FRAMED):
     connection.recv(65536)
-    connection.sendall(UNFRAMED)
+    connection.sendall(response)
+
+
+@pytest.mark.parametrize(
+    ("call", "version", "result"),
+    [
+        (("get_value", "k"), "e1-2", b"1234"),
+        (("add", "k"), "e1-1", 1234),
+        (("add", "k"), "e1-2", None),
+        (("append", "k", "4"), "e1-1", b"1234"),
+        (("append", "k", "4"), "e1-2", None),
+    ],
+)
+def test_a_value_without_a_length_is_read_again(connect, stack, call, version, result):
+    def respond(connection):
+        request = connection.recv(65536)
+        page = {"values": [{"key": "k", "text": "1234", "version": version}], "next": None}
+        body = json.dumps(page | {"range": {"version": version}}).encode() if request.startswith(b"GET /values") else b"12"
+        connection.sendall(UNFRAMED.replace(b"value", body))
+        # Unread bytes of the request would turn the close into a reset.
+        connection.shutdown(socket.SHUT_WR)
+        while connection.recv(65536):
+            pass
+
+    client = connect(f"127.0.0.1:{serve(stack, respond, 3)}", write_ids=False)
+    if call[0] == "add" and result is None:
+        with pytest.raises(trandb.UnknownOutcomeError, match="has committed"):
+            client(*call)
+    else:
+        assert client(*call) == result
 
 
 @pytest.mark.parametrize("is_cut", [True, False])
 def test_a_body_without_a_length_needs_the_closing_alert_of_tls(connect, stack, certs, is_cut):
     def respond(connection):
         with tls.wrap_socket(connection, server_side=True) as secured:
-            respond_and_close(secured)
+            respond_and_close(secured, UNFRAMED)
             if not is_cut:
                 secured.unwrap()
 
@@ -156,24 +188,12 @@ def test_a_lookup_that_hangs_ends_its_attempt_and_is_shared(connect, stack, monk
     assert len(lookups) <= 1
 
 
-def test_dead_endpoints_leave_time_for_the_last_one(clock):
-    def respond(request):
-        if request.url.host != "live":
-            clock.suspend(request.extensions["timeout"]["connect"] + 1)
-            raise httpx.ConnectTimeout("ignored by the test")
-        return httpx.Response(200, json={})
-
-    clock.is_stopped = True
-    options = {"timeout": 100, "attempt_timeout": 100, "connect_timeout": 50, "transport": httpx.MockTransport(respond)}
-    with trandb.Client(",".join([*10 * ["dead:1"], "live:1"]), **options) as db:
-        assert db.limits() == {}
-
-
 def test_repeated_probes_reach_all_endpoints(connect, stack, server):
     call = connect([reserve_address(stack), reserve_address(stack), server.url])
     assert [call("is_ready") for _ in range(4)] == [False, False, True, True]
 
 
+@TRANSPORT
 def test_a_final_dot_changes_nothing(connect, certs, tls_server, monkeypatch):
     resolve_to(monkeypatch, port := port_of(tls_server.url))
     assert connect(f"https://db.invalid.:{port}", ca_cert=certs / "ca.pem")("get", "k") is None
@@ -184,7 +204,7 @@ def test_a_final_dot_changes_nothing(connect, certs, tls_server, monkeypatch):
 def test_an_address_may_have_a_zone(connect, stack, sign):
     def respond(connection):
         requests.append(connection.recv(65536))
-        connection.sendall(UNFRAMED)
+        connection.sendall(FRAMED)
 
     requests = []
     try:
@@ -200,6 +220,7 @@ def test_the_variable_may_end_with_a_comma(monkeypatch):
     assert repr(trandb.Client()) == "<trandb client of http://a:1, http://b:1>"
 
 
+@TRANSPORT
 def test_a_refused_certificate_is_not_retried(connect, tls_server, server):
     with pytest.raises(
         trandb.UnavailableError, match=r"VERIFY_FAILED.*2 attempts\); the write did not happen$"
@@ -207,39 +228,6 @@ def test_a_refused_certificate_is_not_retried(connect, tls_server, server):
         connect([tls_server.url] * 2, retries=3)("put", "k", "")
     assert raised.type is trandb.CertificateError and not raised.value.retryable
     assert connect([tls_server.url, server.url])("put", "k", "")
-
-
-@pytest.fixture
-def slow_link(monkeypatch, clock):
-    """Each 32 KiB take one second of the clock, in both directions."""
-    send, recv = socket.socket.send, socket.socket.recv
-
-    def slow_send(self, data):
-        clock.suspend((size := send(self, data[:32_768])) / 32_768)
-        return size
-
-    def slow_recv(self, size):
-        clock.suspend(len(data := recv(self, min(size, 32_768))) / 32_768)
-        return data
-
-    clock.is_stopped = True
-    monkeypatch.setattr(socket.socket, "send", slow_send)
-    monkeypatch.setattr(socket.socket, "recv", slow_recv)
-
-
-@BUILT_IN
-def test_an_attempt_lasts_while_bytes_flow(connect, server, slow_link):
-    call, value = connect(server.url, timeout=200, attempt_timeout=50), bytes(4 << 20)
-    assert call("put", "k", value) and call("get_value", "k") == value
-
-
-@BUILT_IN
-def test_the_timeout_ends_a_response_that_still_flows(connect, server, rival, request):
-    rival.put("k", bytes(4 << 20))
-    rival.close()
-    request.getfixturevalue("slow_link")
-    with pytest.raises(trandb.UnavailableError, match=r"only \d+ bytes of the response within 60 s"):
-        connect(server.url, timeout=60, attempt_timeout=50)("get", "k")
 
 
 def test_an_upload_under_tls_lasts_while_bytes_flow(tls_server, certs, monkeypatch, clock):
@@ -295,8 +283,8 @@ def test_a_write_that_a_proxy_never_got_is_no_unknown_outcome():
 
 @pytest.mark.parametrize(
     "call",
-    [lambda db: db.stale(1).get("k"), lambda db: db.put("k", ""), lambda db: db.watch()],
-    ids=["read", "write", "watch"],
+    [lambda db: db.stale(1).get("k"), lambda db: db.watch()],
+    ids=["stale read", "watch"],
 )
 def test_a_dead_node_hides_no_answer(call):
     async def respond(request, _):

@@ -11,8 +11,11 @@ use crate::effect::Effect;
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0.kind)?;
-        if let Some(problem) = &self.0.server_problem {
-            write!(f, "; another attempt got {}", describe(problem))?;
+        if let Some(subject) = &self.0.subject {
+            write!(f, " ({subject})")?;
+        }
+        if let Some(failure) = &self.0.other_attempt {
+            write!(f, "; another attempt got {failure}")?;
         }
         if self.0.attempts > 1 {
             write!(f, " (after {} attempts)", self.0.attempts)?;

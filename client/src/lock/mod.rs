@@ -241,7 +241,7 @@ impl Lock {
     /// session to free it.
     pub async fn release(self) -> Result<bool, Error> {
         let delete = self.client.delete(&self.key).if_version(self.version);
-        let deleted = delete.idempotent().await;
+        let deleted = delete.idempotent().send().await;
         let queues = &self.client.sender.lock_queues;
         queues.record_release(&self.key, self.acquired_at.elapsed());
         match deleted {

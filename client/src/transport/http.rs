@@ -1,15 +1,31 @@
-//! The network transport, based on reqwest.
+//! The network transport, based on hyper.
 
-use std::{error::Error as _, time::Duration};
+use std::{error::Error as StdError, io, iter, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt as _;
-use http::{HeaderValue, Method, Request, Response, header::CONTENT_LENGTH};
+use http::{
+    HeaderValue, Method, Request, Response, Uri,
+    header::{ACCEPT, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, USER_AGENT},
+};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use hyper_util::{
+    client::legacy,
+    rt::{TokioExecutor, TokioTimer},
+};
 use trandb_common::limits::ANSWER_BYTES_MAX;
 
-use super::{BodyStream, Transport, TransportError};
+use super::{
+    BodyStream, Progress, Transport, TransportError,
+    connector::{Connector, plain_host},
+    upload::Upload,
+};
 use crate::{Endpoint, Error};
+
+const AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("trandb-client/", env!("CARGO_PKG_VERSION")));
 
 /// Upper bound of idle connections to one endpoint.
 const IDLE_CONNECTIONS_MAX: usize = 64;
@@ -30,8 +46,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// `ca_certificates`.
 #[derive(Debug, Clone)]
 pub struct HttpTransport {
-    client: reqwest::Client,
+    client: legacy::Client<Connector, Upload>,
 }
+
+/// Marks a response whose body only the end of the connection has ended. Without TLS, a cut looks the same.
+#[derive(Clone, Copy)]
+pub(crate) struct MayBeCut;
 
 /// The settings that the builder exposes.
 #[derive(Clone)]
@@ -60,33 +80,45 @@ impl HttpTransport {
 
     #[cfg_attr(
         not(feature = "tls"),
-        expect(unused_variables, reason = "no endpoint uses TLS")
+        expect(unused_variables, clippy::unnecessary_wraps, reason = "no endpoint uses TLS")
     )]
     pub(crate) fn new(options: &HttpOptions, uses_tls: bool) -> Result<Self, Error> {
-        let builder = reqwest::Client::builder();
-        #[cfg(feature = "tls")]
-        let builder = builder.tls_backend_preconfigured(options.tls.config(uses_tls)?);
-        let client = builder
-            .user_agent(concat!("trandb-client/", env!("CARGO_PKG_VERSION")))
-            .connect_timeout(options.connect_timeout)
-            .tcp_nodelay(true)
+        let connector = Connector {
+            timeout: options.connect_timeout,
+            addresses: Arc::default(),
+            #[cfg(feature = "tls")]
+            tls: Arc::new(options.tls.config(uses_tls)?).into(),
+        };
+        let client = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .http1_only()
-            // Another crate of the program may enable these features. Compression weakens an `ETag`.
-            .no_gzip()
-            .no_brotli()
-            .no_zstd()
-            .no_deflate()
-            .no_proxy()
-            .referer(false)
-            .redirect(reqwest::redirect::Policy::none())
-            .retry(reqwest::retry::never())
-            .build()
-            .map_err(|error| {
-                Error::configuration("the HTTP client cannot be created", Some(error.into()))
-            })?;
+            .build(connector);
         Ok(Self { client })
+    }
+
+    /// Sends `request`, and returns the response as soon as its head has arrived.
+    async fn start(
+        &self,
+        endpoint: &Endpoint,
+        request: Request<Bytes>,
+    ) -> Result<Response<Incoming>, TransportError> {
+        let (mut head, rest) = request.into_parts();
+        let uri = endpoint.url(&head.uri).try_into();
+        head.uri = uri.map_err(TransportError::not_sent)?;
+        let headers = &mut head.headers;
+        if matches!(head.method, Method::PUT | Method::POST) {
+            // hyper omits the content length of an empty body.
+            headers.insert(CONTENT_LENGTH, rest.len().into());
+        }
+        let any = HeaderValue::from_static("*/*");
+        headers.entry(ACCEPT).or_insert(any);
+        headers.entry(USER_AGENT).or_insert(AGENT);
+        headers.entry(HOST).or_insert(host_header(&head.uri)?);
+        let progress = head.extensions.remove();
+        let request = Request::from_parts(head, Upload { rest, progress });
+        let response = self.client.request(request).await;
+        response.map_err(|error| to_error(error.is_connect(), error))
     }
 }
 
@@ -96,9 +128,17 @@ impl Transport for HttpTransport {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
-        let request = to_reqwest(endpoint, request)?;
-        let response = self.client.execute(request).await.map_err(to_error)?;
-        read_response(response).await
+        let progress = request.extensions().get::<Progress>().cloned();
+        let (mut head, body) = self.start(endpoint, request).await?.into_parts();
+        // rustls reports an end without the closing alert as an error.
+        if !endpoint.is_https()
+            && body.size_hint().exact().is_none()
+            && !head.headers.get(TRANSFER_ENCODING).is_some_and(is_chunked)
+        {
+            head.extensions.insert(MayBeCut);
+        }
+        let body = read_body(body, progress.as_ref()).await?;
+        Ok(Response::from_parts(head, body))
     }
 
     async fn open(
@@ -106,74 +146,67 @@ impl Transport for HttpTransport {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<BodyStream>, TransportError> {
-        let response = self
-            .client
-            .execute(to_reqwest(endpoint, request)?)
-            .await
-            .map_err(to_error)?;
-        Ok(Response::<reqwest::Body>::from(response)
-            .map(|body| body.map_err(to_error).into_data_stream().boxed()))
+        let response = self.start(endpoint, request).await?;
+        let failed = |error| to_error(false, error);
+        Ok(response.map(|body| body.map_err(failed).into_data_stream().boxed()))
     }
 }
 
-fn to_reqwest(
-    endpoint: &Endpoint,
-    request: Request<Bytes>,
-) -> Result<reqwest::Request, TransportError> {
-    let (parts, body) = request.into_parts();
-    let url = reqwest::Url::parse(&endpoint.url(&parts.uri)).map_err(TransportError::not_sent)?;
-    let mut request = reqwest::Request::new(parts.method, url);
-    *request.headers_mut() = parts.headers;
-    if matches!(*request.method(), Method::PUT | Method::POST) {
-        // reqwest omits the content length of an empty body.
-        let length = HeaderValue::from(body.len());
-        request.headers_mut().insert(CONTENT_LENGTH, length);
-        *request.body_mut() = Some(body.into());
-    }
-    Ok(request)
+fn host_header(uri: &Uri) -> Result<HeaderValue, TransportError> {
+    let host = plain_host(uri.host().unwrap_or_default()).to_ascii_lowercase();
+    let lacks_bracket = host.starts_with('[') && !host.ends_with(']');
+    let host = if lacks_bracket { host + "]" } else { host };
+    let header = match uri.port_u16() {
+        Some(port) => format!("{host}:{port}"),
+        None => host,
+    };
+    header.try_into().map_err(TransportError::not_sent)
+}
+
+fn is_chunked(encodings: &HeaderValue) -> bool {
+    let encodings = encodings.as_bytes().to_ascii_lowercase();
+    encodings.ends_with(b"chunked")
 }
 
 /// Reads the whole body into its own buffer, so that a small value does not keep the connection's
 /// buffer alive.
-async fn read_response(mut response: reqwest::Response) -> Result<Response<Bytes>, TransportError> {
-    let announced = usize::try_from(response.content_length().unwrap_or(0));
-    let Ok(announced @ ..=ANSWER_BYTES_MAX) = announced else {
+async fn read_body(
+    mut body: Incoming,
+    progress: Option<&Progress>,
+) -> Result<Bytes, TransportError> {
+    let Ok(announced @ ..=ANSWER_BYTES_MAX) = usize::try_from(body.size_hint().lower()) else {
         return Err(TransportError::answer_too_large());
     };
-    let mut body = BytesMut::with_capacity(announced);
-    while let Some(chunk) = response.chunk().await.map_err(to_error)? {
-        if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+    let mut bytes = BytesMut::with_capacity(announced);
+    loop {
+        progress.into_iter().for_each(Progress::record_received);
+        let Some(frame) = body.frame().await else {
+            return Ok(bytes.freeze());
+        };
+        let frame = frame.map_err(|error| to_error(false, error))?;
+        let chunk = frame.into_data().unwrap_or_default();
+        if bytes.len() + chunk.len() > ANSWER_BYTES_MAX {
             return Err(TransportError::answer_too_large());
         }
-        body.extend_from_slice(&chunk);
+        bytes.extend_from_slice(&chunk);
     }
-    let mut complete = Response::new(body.freeze());
-    *complete.status_mut() = response.status();
-    *complete.headers_mut() = std::mem::take(response.headers_mut());
-    Ok(complete)
 }
 
-/// Returns whether no byte of the request was delivered, because the server had closed the connection,
-/// sent unsolicited data, or refused the client's certificate.
-fn is_unsent(error: &reqwest::Error) -> bool {
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let error_of_hyper = error.downcast_ref::<hyper::Error>();
-        if error_of_hyper.is_some_and(hyper::Error::is_canceled) {
-            return true;
-        }
-        #[cfg(feature = "tls")]
-        if super::tls::is_certificate_refusal(error) {
-            return true;
-        }
-        cause = error.source();
+fn to_error(is_connect: bool, error: impl StdError + Send + Sync + 'static) -> TransportError {
+    let has_cause = |test: fn(&(dyn StdError + 'static)) -> bool| {
+        iter::successors(error.source(), |&cause| cause.source()).any(test)
+    };
+    let timed_out = has_cause(|cause| {
+        cause.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::TimedOut)
+    });
+    // No byte was delivered, because the server had closed the connection or sent unsolicited data.
+    let is_canceled =
+        has_cause(|cause| cause.downcast_ref().is_some_and(hyper::Error::is_canceled));
+    #[cfg(feature = "tls")]
+    if has_cause(super::tls::is_certificate_refusal) {
+        return TransportError::untrusted(error);
     }
-    false
-}
-
-fn to_error(error: reqwest::Error) -> TransportError {
-    let timed_out = error.is_timeout();
-    let error = if error.is_connect() || error.is_builder() || is_unsent(&error) {
+    let error = if is_connect || is_canceled {
         TransportError::not_sent(error)
     } else {
         TransportError::maybe_sent(error)

@@ -73,13 +73,13 @@ fn identity(pem: &[u8], provider: &CryptoProvider) -> Result<CertifiedKey, Inval
     Pem::parse("the chain", &text)?.identity(&Pem::parse("the key", &text)?, provider)
 }
 
-/// Whether the server has ended the handshake because of the client's certificate. In TLS 1.3 the client learns
-/// that only after it has sent its request, which the server never reads.
+/// Whether either side has ended the handshake because of the other side's certificate. In TLS 1.3 the client learns of
+/// the server's refusal only after it has sent its request, which the server never reads.
 pub(super) fn is_certificate_refusal(error: &(dyn StdError + 'static)) -> bool {
     let inner = error.downcast_ref().and_then(io::Error::get_ref);
     matches!(
         inner.and_then(|inner| inner.downcast_ref()),
-        Some(rustls::Error::AlertReceived(
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(
             BadCertificate | CertificateExpired | CertificateRequired | UnknownCA
         ))
     )

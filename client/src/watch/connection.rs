@@ -1,6 +1,7 @@
 //! One response of `GET /watch`.
 
 use std::{
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -10,13 +11,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use http::{
-    Request, Response, StatusCode,
-    header::{AUTHORIZATION, CONTENT_TYPE},
-};
+use http::{Request, Response, StatusCode, header::CONTENT_TYPE};
 use serde::de::DeserializeOwned;
 use sse_stream::{Sse, SseByteStream};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use trandb_common::{
     limits::{ANSWER_BYTES_MAX, WATCH_HEARTBEAT},
     wire::watch::{ChangeSet, EVENT_STREAM_CONTENT_TYPE},
@@ -28,6 +26,7 @@ use crate::{
     error::Kind,
     response::{self, AttemptError},
     sender::Sender,
+    transport::Patience,
 };
 
 /// The silence after which a connection counts as broken.
@@ -52,13 +51,27 @@ impl Connection {
         endpoint: &Endpoint,
         mut request: Request<Bytes>,
         is_initial: bool,
-        deadline: Instant,
+        patience: Patience,
     ) -> Result<(Self, Sse), AttemptError> {
-        if let Some(authorization) = &sender.authorization {
-            request
-                .headers_mut()
-                .insert(AUTHORIZATION, authorization.clone());
+        let open = |request| Self::open_once(sender, endpoint, request, is_initial, patience);
+        if let Some(token) = &sender.token {
+            let sent = token.authorize(&mut request);
+            match open(request.clone()).await {
+                Err(failure) if denies_access(&failure.kind) && token.renew(&sent) => token.authorize(&mut request),
+                opened => return opened,
+            };
         }
+        open(request).await
+    }
+
+    async fn open_once(
+        sender: &Sender,
+        endpoint: &Endpoint,
+        mut request: Request<Bytes>,
+        is_initial: bool,
+        patience: Patience,
+    ) -> Result<(Self, Sse), AttemptError> {
+        let progress = sender.follow(&mut request);
         let failed = |error| Kind::Transport {
             endpoint: endpoint.clone(),
             error,
@@ -102,13 +115,7 @@ impl Connection {
             let ready = connection.next_with_id().await?;
             Ok((connection, ready))
         };
-        let after = sender
-            .try_timeout
-            .min(deadline.saturating_duration_since(Instant::now()));
-        timeout(after, opened).await.map_err(|_| Kind::TimedOut {
-            endpoint: endpoint.clone(),
-            after,
-        })?
+        patience.run(endpoint, progress.as_ref(), pin!(opened)).await?
     }
 
     /// Reads the first event of an initial watch, which has no id.
@@ -194,6 +201,10 @@ impl Connection {
         }
         Ok(event)
     }
+}
+
+fn denies_access(failure: &Kind) -> bool {
+    matches!(failure, Kind::Problem(problem, _) if matches!(problem.status, 401 | 403))
 }
 
 fn invalid_event(what: &'static str) -> Kind {

@@ -126,6 +126,8 @@ fn list_shows_folders_among_the_keys() {
     assert_eq!(shell.ok("list --folders --reverse -n 2"), "c:\nb");
     assert_eq!(shell.ok("list --folders --long a"), "-\t-\ta/");
     assert_eq!(shell.ok("list --folders --json c:"), r#"{"folder":"c:d:"}"#);
+    let tuples = Shell::with(["t#a#1#", "t#a#2#", "t#b#1#"]);
+    assert_eq!(tuples.ok("list --folders t#"), "t#a#\nt#b#");
 }
 
 #[test]

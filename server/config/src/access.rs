@@ -11,7 +11,7 @@ use trandb_security::{
     tls::{ClientTls, PeerTls, Tls},
 };
 
-use super::Config;
+use super::{Config, headings};
 
 /// The settings of access control.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -76,6 +76,7 @@ pub struct AccessFlags {
 
     /// Require a token that is listed in this file. `trandb token new` creates tokens and their entries
     #[arg(long, env = "TRANDB_TOKENS", value_name = "FILE")]
+    #[arg(help_heading = headings::ESSENTIALS)]
     pub tokens: Option<PathBuf>,
 
     /// Origins of web pages that may send requests, separated by commas; * allows any

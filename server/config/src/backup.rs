@@ -9,11 +9,14 @@ use std::{
 use clap::Args;
 use trandb_database::regular_backups::BackupSchedule;
 
+use super::headings;
+
 const EVERY_DEFAULT: Duration = Duration::from_hours(1);
 const KEEP_DEFAULT: NonZeroUsize = NonZeroUsize::new(24).expect("not zero");
 
 /// The settings of regular backups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+#[command(next_help_heading = "Backups (with --backup-dir)")]
 pub struct BackupFlags {
     /// Directory for regular backups, which `trandb restore` reads; it is created if it does not exist
     #[arg(
@@ -21,6 +24,7 @@ pub struct BackupFlags {
         env = "TRANDB_BACKUP_DIR",
         value_name = "DIRECTORY"
     )]
+    #[arg(help_heading = headings::ESSENTIALS)]
     pub dir: Option<PathBuf>,
 
     /// Time between two backups [default: 1h]

@@ -5,12 +5,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 use trandb_storage::Fsync;
 
+use super::headings;
+
 /// The settings of the data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+#[command(next_help_heading = headings::DATA)]
 pub struct DataFlags {
     /// Directory that keeps the data when the process ends; it is created if it does not exist
     /// [default: none, all data is in memory only]
     #[arg(long, env = "TRANDB_DATA_DIR", value_name = "DIRECTORY")]
+    #[arg(help_heading = headings::ESSENTIALS)]
     pub data_dir: Option<PathBuf>,
 
     /// When writes are synced to the disk [default: always]

@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod diagnostics;
 pub mod faults;
+mod headings;
 mod memory;
 mod telemetry;
 mod testing;
@@ -145,11 +146,13 @@ pub struct Config {
         default_value = "127.0.0.1:8080",
         value_parser = socket_address
     )]
+    #[arg(help_heading = headings::ESSENTIALS)]
     pub listen: SocketAddr,
 
     /// Number of shards of a new database. To add shards to an existing cluster, use `trandb cluster reshard`
     /// [default: 16 for a single server; for a cluster 1, or enough to give each bootstrapping node a replica]
     #[arg(long, env = "TRANDB_SHARDS", value_name = "NUMBER")]
+    #[arg(help_heading = headings::DATA)]
     pub shards: Option<NonZeroU16>,
 
     /// For a new database: a pattern of key prefixes whose keys stay in one shard. For example, 'tenant/*/' keeps the
@@ -160,6 +163,7 @@ pub struct Config {
         value_name = "PATTERN",
         value_delimiter = ','
     )]
+    #[arg(help_heading = headings::DATA)]
     pub partition: Vec<String>,
 
     /// The settings of the data directory.
@@ -173,6 +177,7 @@ pub struct Config {
     /// Number of worker threads [default: one per core]
     #[arg(long, env = "TRANDB_THREADS", value_name = "NUMBER",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
+    #[arg(help_heading = headings::RESOURCES)]
     pub threads: Option<u16>,
 
     /// Memory for keys and values, at least 5MiB. Give a size (512MiB), or a percentage (75%) of the memory of the
@@ -183,17 +188,20 @@ pub struct Config {
         value_name = "SIZE|PERCENT",
         default_value = "75%"
     )]
+    #[arg(help_heading = headings::ESSENTIALS)]
     pub memory_limit: MemoryLimit,
 
     /// Memory for the whole process, at least 32MiB. Near the ceiling the server frees what it can do without, and then
     /// refuses large requests, new connections and new data. A percentage in --memory-limit follows this flag
     /// [default: the memory of the control group or machine, less a sixteenth and at least 20MiB]
     #[arg(long, env = "TRANDB_MEMORY_CEILING", value_name = "SIZE", value_parser = ceiling_size)]
+    #[arg(help_heading = headings::RESOURCES)]
     pub memory_ceiling: Option<ByteSize>,
 
     /// Memory for the bodies of requests and responses in progress, at least 7MiB. Requests beyond the limit fail with
     /// status 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
     #[arg(long, env = "TRANDB_IN_FLIGHT_LIMIT", value_name = "SIZE", value_parser = size)]
+    #[arg(help_heading = headings::RESOURCES)]
     pub in_flight_limit: Option<ByteSize>,
 
     /// Host names to accept in the Host header, separated by commas; * accepts any name. IP addresses and localhost are
@@ -203,39 +211,46 @@ pub struct Config {
     /// browser. A server on any other address accepts all names by default.
     #[arg(long, env = "TRANDB_ALLOWED_HOSTS", value_name = "NAMES", value_delimiter = ',',
         value_parser = host_name)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub allowed_hosts: Vec<String>,
 
     /// Maximum number of concurrent connections. The default is lower with less than 512MiB of memory. The limit of open
     /// files may lower this number too. On further connections, all requests except health checks fail with status 503
     #[arg(long, env = "TRANDB_CONNECTIONS_MAX", value_name = "NUMBER", default_value = "4096",
         value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub connections_max: u32,
 
     /// Time limit for a client to send the headers of a request. Idle connections are also closed after this time, so
     /// set it higher than the idle timeouts of your clients and load balancers
     #[arg(long, env = "TRANDB_HEADER_TIMEOUT", value_name = "DURATION", default_value = "75s",
         value_parser = timeout)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub header_timeout: Duration,
 
     /// Time limit for a client to send each 16KiB of a request body
     #[arg(long, env = "TRANDB_BODY_TIMEOUT", value_name = "DURATION", default_value = "30s",
         value_parser = timeout)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub body_timeout: Duration,
 
     /// Close a connection if sending a response makes no progress for this long
     #[arg(long, env = "TRANDB_WRITE_TIMEOUT", value_name = "DURATION", default_value = "30s",
         value_parser = timeout)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub write_timeout: Duration,
 
     /// How long to keep serving after a shutdown signal. Meanwhile /readyz returns 503, so that load balancers stop
     /// sending requests
     #[arg(long, env = "TRANDB_DRAIN_DELAY", value_name = "DURATION", default_value = "0s",
         value_parser = duration)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub drain_delay: Duration,
 
     /// Time for requests in flight to finish after the drain delay
     #[arg(long, env = "TRANDB_DRAIN_TIMEOUT", value_name = "DURATION", default_value = "8s",
         value_parser = duration)]
+    #[arg(help_heading = headings::CONNECTIONS)]
     pub drain_timeout: Duration,
 
     /// Log level (error, warn, info, debug, trace) or a filter such as `trandb_server=debug`;
@@ -246,6 +261,7 @@ pub struct Config {
         value_name = "FILTER",
         default_value = "info,openraft=off"
     )]
+    #[arg(help_heading = headings::LOGS)]
     pub log: String,
 
     /// Log format; auto is text on a terminal and JSON otherwise
@@ -255,6 +271,7 @@ pub struct Config {
         value_name = "FORMAT",
         default_value = "auto"
     )]
+    #[arg(help_heading = headings::LOGS)]
     pub log_format: LogFormat,
 
     /// The cluster settings.
@@ -393,6 +410,25 @@ mod tests {
             let expected = format!("TRANDB_{}", flag.to_uppercase().replace('-', "_"));
             assert_eq!(variable, Some(expected), "--{flag}");
         }
+    }
+
+    #[test]
+    fn help_begins_with_five_flags_and_gives_each_flag_a_subject() {
+        let command = CommandLine::command();
+        let flags_under = |heading| {
+            let arguments = command.get_arguments();
+            let arguments = arguments.filter(|it| it.get_help_heading() == heading);
+            let flags: Vec<_> = arguments.filter_map(clap::Arg::get_long).collect();
+            flags.join(" ")
+        };
+        let mut all = command.get_arguments();
+        let first = all.find_map(clap::Arg::get_help_heading);
+        assert_eq!(
+            flags_under(first),
+            "listen data-dir backup-dir memory-limit tokens"
+        );
+        assert_eq!(flags_under(Some("Testing")), "load testing testing-faults");
+        assert_eq!(flags_under(None), "");
     }
 
     #[test]

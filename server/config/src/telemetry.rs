@@ -8,11 +8,11 @@ use http::{HeaderName, HeaderValue};
 use reqwest::Url;
 use trandb_telemetry::traces::{Exporter, ExporterSettings, SlowLog, Telemetry};
 
-use super::{Config, duration};
+use super::{Config, duration, headings};
 
 /// The settings of traces and the slow log.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Traces")]
+#[command(next_help_heading = headings::LOGS)]
 pub struct TelemetryFlags {
     /// Log requests that take at least this long, with the time of each stage; `trandb slow` shows the latest
     #[arg(long, env = "TRANDB_SLOW_LOG", value_name = "DURATION", value_parser = duration)]

@@ -3,17 +3,21 @@
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use clap::{Args, builder::FalseyValueParser};
+use clap::{
+    Args,
+    builder::{FalseyValueParser, PathBufValueParser, TypedValueParser as _},
+};
 
 use super::Config;
 use crate::faults::FaultRates;
 
 /// The settings for the tests of other programs.
 #[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Testing")]
 pub struct TestingFlags {
-    /// Load the keys of this file at startup, in the format of `trandb export`. Only a single server without --data-dir
-    /// can load a file
-    #[arg(long, env = "TRANDB_LOAD", value_name = "FILE")]
+    /// Load the keys of this file at startup, in the format of `trandb export`; `-` means standard input. Only a single
+    /// server without --data-dir can load a file
+    #[arg(long, env = "TRANDB_LOAD", value_name = "FILE", value_parser = PathBufValueParser::new().map(file_or_stdin))]
     pub load: Option<PathBuf>,
 
     /// Act as a test double, never for real data: requests may ask for faults with the header
@@ -25,6 +29,13 @@ pub struct TestingFlags {
     /// unknown=1%,conflict=5%,timeout=1%,cut=1%,503=1%,delay=10%:300ms,seed=7
     #[arg(long, env = "TRANDB_TESTING_FAULTS", value_name = "RATES")]
     pub testing_faults: Option<FaultRates>,
+}
+
+fn file_or_stdin(path: PathBuf) -> PathBuf {
+    if path.as_os_str() == "-" {
+        return PathBuf::from("/dev/stdin");
+    }
+    path
 }
 
 impl Config {

@@ -18,10 +18,14 @@ use trandb_startup::following::Followed;
 
 use super::{App, OwnRequest};
 
+/// The name of this node in the follower's errors. Its requests use no network.
+const OWN_ENDPOINT: &str = "http://this-node";
+
 impl<S: Shards> Followed for App<S> {
     fn client(&self) -> anyhow::Result<Client> {
         let transport = TowerTransport::new(OwnRoutes(self.clone()));
-        Ok(Client::builder().transport(transport).build()?)
+        let builder = Client::builder().endpoint(OWN_ENDPOINT);
+        Ok(builder.transport(transport).build()?)
     }
 
     fn is_ready(&self) -> bool {

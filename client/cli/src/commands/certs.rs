@@ -9,6 +9,7 @@ use trandb_access::trial;
 use crate::{
     failure::Failure,
     io::{escape, output::Output, print::as_json},
+    options::files::no_stream,
 };
 
 const USAGE: &str = "
@@ -21,6 +22,7 @@ curl     --cacert ca.pem  [--cert client.pem --key client.key]
 #[derive(Debug, Args)]
 pub(crate) struct Certs {
     /// Directory for the files; it is created, and no file in it is replaced
+    #[arg(value_parser = no_stream())]
     directory: PathBuf,
 
     /// Names and addresses at which clients reach the servers, besides localhost, separated by commas

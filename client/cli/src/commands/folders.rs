@@ -2,8 +2,8 @@
 
 use trandb_client::{KeyInfo, KeyPage};
 
-/// The texts that end a folder.
-pub(super) const DELIMITERS: [&str; 2] = ["/", ":"];
+/// The texts that end a folder. `#` ends each part of a tuple key. The status page has the same list.
+pub(super) const DELIMITERS: [&str; 3] = ["/", ":", "#"];
 
 /// Returns the names of a page in the order of its listing. A folder has no [`KeyInfo`].
 pub(super) fn rows(page: &KeyPage, is_reverse: bool) -> Vec<(&str, Option<&KeyInfo>)> {

@@ -15,7 +15,7 @@ use trandb_archive::{Error, Time};
 use crate::{
     failure::{Failure, reconnect_hint},
     io::{escape, interrupt::Interrupt, progress},
-    options::times::time_limit,
+    options::{files::no_stream, times::time_limit},
 };
 
 /// The time until the next attempt. It doubles with each failure in a row.
@@ -33,7 +33,7 @@ pub(crate) struct Following {
 
     /// Write a metric to this file: the time up to which all changes are copied. The file is for the textfile collector
     /// of Prometheus's node exporter
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = no_stream())]
     metrics_file: Option<PathBuf>,
 }
 

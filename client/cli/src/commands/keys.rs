@@ -46,7 +46,7 @@ pub(crate) struct Get {
     #[arg(long, conflicts_with_all = ["json", "output"])]
     raw: bool,
 
-    /// Write the value to this file. An existing file is replaced only after the whole value is written
+    /// Write the value to this file, or to standard output if it is `-`. An existing file is replaced only after the whole value is written
     #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
 
@@ -146,7 +146,7 @@ pub(crate) struct List {
     #[command(flatten)]
     range: ranges::Range,
 
-    /// Group keys into folders, which end at the first / or : after the prefix. For example, user/1 and user/2 are
+    /// Group keys into folders, which end at the first /, : or # after the prefix. For example, user/1 and user/2 are
     /// printed as the one line user/. In JSON output the field is `folder`
     #[arg(long)]
     folders: bool,

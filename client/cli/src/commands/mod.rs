@@ -15,6 +15,7 @@ pub(super) mod import;
 pub(super) mod keys;
 pub(super) mod lock;
 pub(super) mod mirror;
+mod patterns;
 pub(super) mod ranges;
 mod reading;
 pub(super) mod server;

@@ -2,12 +2,14 @@
 //!
 //! Tests: `tests/it`.
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use serde_json::json;
 
 use crate::{
     context::Context,
     failure::{Exit, Failure},
     io::{output::Output, print::as_json},
+    options::global::Global,
 };
 
 pub(crate) async fn limits(context: &Context) -> Result<(), Failure> {
@@ -57,8 +59,29 @@ pub(crate) async fn limits(context: &Context) -> Result<(), Failure> {
     output.finish()
 }
 
-pub(crate) async fn status(context: &Context) -> Result<(), Failure> {
-    let ready = context.client.is_ready().await?;
+/// Probes all endpoints at once, so that a silent one delays no other. Fails if none responds.
+async fn is_any_ready(context: &Context, global: &Global) -> Result<bool, Failure> {
+    let probes = global.endpoint.iter().map(|endpoint| async move {
+        Ok::<_, Failure>(context.client_of(global, endpoint)?.is_ready().await?)
+    });
+    let mut probes: FuturesUnordered<_> = probes.collect();
+    let mut results = Vec::new();
+    while let Some(result) = probes.next().await {
+        if matches!(result, Ok(true)) {
+            return result;
+        }
+        results.push(result);
+    }
+    // "Not ready" says more than a refusal, and a refusal more than a missing response.
+    let most_telling = results.into_iter().min_by_key(|result| {
+        let failure = result.as_ref().err();
+        failure.map(|failure| failure.exit == Exit::RetryLater)
+    });
+    most_telling.unwrap_or(Ok(false))
+}
+
+pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Failure> {
+    let ready = is_any_ready(context, global).await?;
     let mut output = Output::stdout();
     if context.json {
         output.write(&as_json(&json!({ "ready": ready }))?)?;

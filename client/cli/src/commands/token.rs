@@ -18,6 +18,7 @@ use trandb_access::{
 use crate::{
     failure::Failure,
     io::{escape, output::Output, print::as_json, progress},
+    options::files::no_stream,
 };
 
 const EXAMPLES: &str = "\
@@ -65,7 +66,7 @@ pub(crate) struct NewToken {
     rate: Option<u32>,
 
     /// Append the token's entry to this file of the server's tokens, and print only the token
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = no_stream())]
     append: Option<PathBuf>,
 }
 

@@ -17,7 +17,7 @@ use std::{
 
 use tempfile::NamedTempFile;
 
-use crate::failure::Failure;
+use crate::{failure::Failure, options::files::is_standard_stream};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
@@ -42,9 +42,9 @@ impl Output {
         Self::new(Sink::Stdout(io::stdout()), "standard output".to_owned())
     }
 
-    /// Opens the file at `path`, or standard output without a path.
+    /// Opens the file at `path`, or standard output without a path and for `-`.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, Failure> {
-        let Some(path) = path else {
+        let Some(path) = path.filter(|path| !is_standard_stream(path)) else {
             return Ok(Self::stdout());
         };
         let name = path.display().to_string();

@@ -12,7 +12,10 @@ use std::{
 use trandb_access::text_file;
 
 use super::progress;
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    options::files::is_standard_stream,
+};
 
 /// An open file or stream.
 pub(crate) struct Source {
@@ -25,7 +28,7 @@ impl Source {
     /// Opens the file at `path`, or standard input without a path and for `-`.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, Failure> {
         match path {
-            Some(path) if path != Path::new("-") => Self::file(path),
+            Some(path) if !is_standard_stream(path) => Self::file(path),
             _ => Self::stdin(),
         }
     }

@@ -7,7 +7,10 @@ use reqwest::header::{AUTHORIZATION, HeaderValue};
 use trandb_access::text_file;
 use trandb_client::{Client, ClientBuilder};
 
+use super::files::is_standard_stream;
 use crate::failure::{Exit, Failure};
+
+const STDIN: &str = "/dev/stdin";
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Credentials")]
@@ -16,7 +19,8 @@ pub(crate) struct CredentialFlags {
     #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true)]
     token: Option<String>,
 
-    /// Read the token from this file. The file takes precedence over a token in the environment
+    /// Read the token from this file, and again when the server refuses the token. The file takes precedence over a
+    /// token in the environment
     #[arg(long, global = true, env = "TRANDB_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
 
@@ -37,6 +41,8 @@ pub(crate) struct CredentialFlags {
 /// The contents of the flags' files.
 pub(crate) struct Credentials {
     token: Option<String>,
+    /// The file of `token`, if the client library can read a renewed token from it.
+    renewable_file: Option<PathBuf>,
     authorities: Option<String>,
     /// A chain and its key.
     identity: Option<(String, String)>,
@@ -60,8 +66,15 @@ impl CredentialFlags {
 
     pub(crate) fn load(&self) -> Result<Credentials, Failure> {
         let key = read(self.client_key.as_deref())?.unwrap_or_default();
+        let token = self.load_token()?;
+        // The library refuses an empty file, which a server without tokens accepts.
+        let has_token = token.as_ref().is_some_and(|it| !it.trim().is_empty());
+        let file = self
+            .effective_token_file()
+            .filter(|file| has_token && is_rereadable(file));
         Ok(Credentials {
-            token: self.load_token()?,
+            renewable_file: file.map(Path::to_owned),
+            token,
             authorities: read(self.ca_cert.as_deref())?,
             identity: read(self.client_cert.as_deref())?.map(|chain| (chain, key)),
         })
@@ -72,8 +85,8 @@ impl CredentialFlags {
         self.ca_cert.is_some() || self.client_cert.is_some()
     }
 
-    /// Gives another process of this program the same credentials. The token's file may be a pipe, so it gets the
-    /// `loaded` token.
+    /// Gives another process of this program the same credentials. It gets the `loaded` token in place of a
+    /// file that cannot be read again.
     pub(crate) fn pass_on(&self, loaded: &Credentials, process: &mut std::process::Command) {
         let files = [
             ("TRANDB_CA_CERT", &self.ca_cert),
@@ -85,14 +98,22 @@ impl CredentialFlags {
                 .into_iter()
                 .filter_map(|(name, file)| Some((name, file.as_ref()?))),
         );
-        process.envs(loaded.token.iter().map(|token| ("TRANDB_TOKEN", token)));
-        process.env_remove("TRANDB_TOKEN_FILE");
+        if let Some(file) = &loaded.renewable_file {
+            process.env("TRANDB_TOKEN_FILE", file);
+        } else {
+            process.envs(loaded.token.iter().map(|token| ("TRANDB_TOKEN", token)));
+            process.env_remove("TRANDB_TOKEN_FILE");
+        }
     }
 
-    /// The flag `--token` comes first, then the file, then the variable.
-    fn load_token(&self) -> Result<Option<String>, Failure> {
+    /// Returns the file of the token. The flag `--token` comes first, then the file, then the variable.
+    fn effective_token_file(&self) -> Option<&Path> {
         let is_flag = self.token.is_some() && self.token != std::env::var("TRANDB_TOKEN").ok();
-        match read(self.token_file.as_deref().filter(|_| !is_flag))? {
+        self.token_file.as_deref().filter(|_| !is_flag)
+    }
+
+    fn load_token(&self) -> Result<Option<String>, Failure> {
+        match read(self.effective_token_file())? {
             Some(text) if text.contains("\"hash\"") => Err(Failure::new(
                 Exit::Refused,
                 "--token-file needs the token itself, not the server's file of hashes",
@@ -102,7 +123,20 @@ impl CredentialFlags {
     }
 }
 
+/// Whether this process and its children can read `file` again.
+fn is_rereadable(file: &Path) -> bool {
+    let is_descriptor = file.starts_with("/dev/fd") || file == Path::new(STDIN);
+    !is_standard_stream(file) && !is_descriptor && file.is_file()
+}
+
 fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    let path = path.map(|path| {
+        if is_standard_stream(path) {
+            Path::new(STDIN)
+        } else {
+            path
+        }
+    });
     path.map(text_file::read)
         .transpose()
         .map_err(|error| Failure::new(Exit::Local, error.to_string()))
@@ -111,7 +145,9 @@ fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
 impl Credentials {
     /// Configures the client library.
     pub(crate) fn apply(&self, mut builder: ClientBuilder) -> ClientBuilder {
-        if let Some(token) = &self.token {
+        if let Some(file) = &self.renewable_file {
+            builder = builder.token_file(file);
+        } else if let Some(token) = &self.token {
             builder = builder.token(token);
         }
         if let Some(pem) = &self.authorities {
@@ -127,6 +163,7 @@ impl Credentials {
     pub(crate) fn without_token(self) -> Self {
         Self {
             token: None,
+            renewable_file: None,
             ..self
         }
     }

@@ -49,13 +49,29 @@ pub(crate) struct Global {
     pub(crate) credentials: CredentialFlags,
 }
 
+impl Global {
+    /// Returns the endpoints as a value of `TRANDB_ENDPOINT`.
+    pub(crate) fn endpoint_list(&self) -> String {
+        let urls: Vec<_> = self.endpoint.iter().map(Endpoint::to_string).collect();
+        urls.join(",")
+    }
+}
+
+/// Trims the items of a list, and drops the empty ones, as after a final comma. A list of only empty items stays as it
+/// is, so that it is refused.
+pub(crate) fn without_blanks(urls: &[String]) -> impl Iterator<Item = &str> {
+    let urls = urls.iter().map(|url| url.trim());
+    let is_blank = urls.clone().all(str::is_empty);
+    urls.filter(move |url| is_blank || !url.is_empty())
+}
+
 /// Parses the values of `flag`. Each is a URL, or `host:port`, which uses TLS if the `credentials` have a certificate.
 pub(crate) fn parse_endpoints(
     flag: &str,
     urls: &[String],
     credentials: &CredentialFlags,
 ) -> Result<Vec<Endpoint>, clap::Error> {
-    let parse = |url: &String| {
+    let parse = |url: &str| {
         let has_port = url
             .rsplit_once(':')
             .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
@@ -80,5 +96,5 @@ pub(crate) fn parse_endpoints(
             clap::Error::raw(ErrorKind::ValueValidation, message)
         })
     };
-    urls.iter().map(parse).collect()
+    without_blanks(urls).map(parse).collect()
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod concurrency;
 pub(super) mod credentials;
+pub(super) mod files;
 pub(super) mod global;
 pub(super) mod ineffective;
 pub(super) mod times;

@@ -10,7 +10,7 @@ use crate::{
     run::{json_of, trandb_at},
 };
 
-fn cluster(ready: bool) -> ClusterStatus {
+pub(crate) fn cluster(ready: bool) -> ClusterStatus {
     let group = json!({
         "shard": 0, "epoch": 1, "role": "leader", "term": 2, "leader": 1, "voters": [1],
         "changing": false, "lag": 0, "lagging": {"1": 0}, "ready": ready,

@@ -15,6 +15,17 @@ fn help_lists_every_exit_code() {
 }
 
 #[test]
+fn help_lists_every_command_in_one_group() {
+    let help = trandb(&["--help"]).ok();
+    assert!(help.contains("\nCommands to read:\n  get "), "{help}");
+    let (groups, _) = help.split_once("\nOptions").expect("options");
+    for command in trandb_cli::command().get_subcommands() {
+        let row = format!("\n  {} ", command.get_name());
+        assert_eq!(groups.matches(&row).count(), 1, "{row} in:\n{help}");
+    }
+}
+
+#[test]
 fn illegal_arguments_send_nothing() {
     let fake = Fake::start();
     let long_key = "k".repeat(1025);

@@ -75,6 +75,8 @@ class Response:
     sent_at: float
     """The last known time before its request was sent."""
     stream: Body | None = None
+    may_be_cut: bool = False
+    """Whether only the end of a connection without TLS has ended the body. A cut looks the same."""
 
     def expect(self, *statuses: int) -> None:
         if self.status not in statuses:
@@ -84,7 +86,12 @@ class Response:
 
     def json(self) -> Json:
         self.expect(200)
-        return dict(json.loads(self.body))
+        try:
+            return dict(json.loads(self.body))
+        except ValueError as error:
+            if self.may_be_cut and not is_from_signal(error):
+                raise Failure("the response was cut off", is_open=True, is_transient=True) from error
+            raise
 
     def version(self) -> str:
         # A proxy that compresses weakens the tag.

@@ -107,13 +107,19 @@ class AsyncReader:
         """Returns the key's value, version and time to live, or `None` if it has no value."""
         key = check_key(key)
 
-        def parse(response: Response) -> Entry | None:
+        def parse(response: Response) -> tuple[Entry | None, bool]:
             if response.has_code("key_not_found"):
-                return None
+                return None, False
             response.expect(200)
-            return Entry(key=key, value=response.body, version=response.version(), ttl=response.ttl())
+            entry = Entry(key=key, value=response.body, version=response.version(), ttl=response.ttl())
+            return entry, response.may_be_cut
 
-        return await self._send(self._key_request("GET", key, could_be_misrouted(key)), parse)
+        entry, may_be_cut = await self._send(self._key_request("GET", key, could_be_misrouted(key)), parse)
+        if not may_be_cut:
+            return entry
+        # A proxy has hidden the end of the value. A page is JSON, in which a cut shows.
+        page = await self.page(key, limit=1)
+        return next((entry for entry in page.entries if entry.key == key), None)
 
     async def get_value(self, key: str) -> bytes | None:
         """Returns the key's value, or `None` if it has none."""

@@ -1,8 +1,8 @@
 """Writes of one key, and transactions of one request."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import replace
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from typing import TypeVar
 from uuid import UUID, uuid4
 
@@ -28,7 +28,7 @@ from ._reader import AsyncReader
 from ._results import Committed, Outcome, parse_committed, parse_outcome
 from ._running import warn_if_in_function
 from ._sender import abort_request
-from .errors import ConflictError, InvalidArgumentError, RefusedError, UnavailableError
+from .errors import ConflictError, Error, InvalidArgumentError, RefusedError, UnavailableError, UnknownOutcomeError
 
 T = TypeVar("T")
 
@@ -131,7 +131,7 @@ class AsyncWriter(AsyncReader):
 
         An update keeps the key's expiry. `ttl` sets one if there is none.
         """
-        return await self._write(Write.add(key, amount, ttl=ttl, session=session), _parse_integer, id)
+        return await self._update_integer(Write.add(key, amount, ttl=ttl, session=session), id)
 
     async def set_if_greater(
         self,
@@ -143,7 +143,7 @@ class AsyncWriter(AsyncReader):
         id: UUID | str | None = None,
     ) -> int:
         """Keeps the greater of `number` and the key's integer, and returns it."""
-        return await self._write(Write.set_if_greater(key, number, ttl=ttl, session=session), _parse_integer, id)
+        return await self._update_integer(Write.set_if_greater(key, number, ttl=ttl, session=session), id)
 
     async def append(
         self,
@@ -158,7 +158,8 @@ class AsyncWriter(AsyncReader):
 
         Returns `None` if the first response was lost, and the server kept no copy of the value.
         """
-        return await self._write(Write.append(key, suffix, ttl=ttl, session=session), _parse_new_value, id)
+        result = await self._write(Write.append(key, suffix, ttl=ttl, session=session), _parse_new_value, id)
+        return await self._read_version(key, result.version) if isinstance(result, _MaybeCut) else result
 
     async def set_ttl(
         self, key: str, ttl: Seconds, *, if_version: str | Unset = UNSET, id: UUID | str | None = None
@@ -169,6 +170,25 @@ class AsyncWriter(AsyncReader):
     async def persist(self, key: str, *, if_version: str | Unset = UNSET, id: UUID | str | None = None) -> bool:
         """Removes the key's expiry. Returns `False` if it has no value."""
         return await self._write(Write.persist(key), parse_has_value, id, if_version)
+
+    async def _update_integer(self, write: Write, id: UUID | str | None) -> int:
+        result, key = await self._write(write, _parse_integer, id), str(write._target)
+        if not isinstance(result, _MaybeCut):
+            return result
+        if value := await self._read_version(key, result.version):
+            return int(value)
+        raise UnknownOutcomeError(
+            f"the write of {key!r} has committed, so do not repeat it. Its result is lost, "
+            "because a proxy has sent it without a length",
+            id=None if id is None else to_uuid(id),
+        )
+
+    async def _read_version(self, key: str, version: str) -> bytes | None:
+        """Returns the value of a committed update, if the key still has it. An error would deny that commit."""
+        with suppress(Error):
+            if (entry := await self.get(key)) and entry.version == version:
+                return entry.value
+        return None
 
     async def _write(
         self,
@@ -329,11 +349,21 @@ def parse_has_value(response: Response) -> bool:
     return True
 
 
-def _parse_new_value(response: Response) -> bytes | None:
+@dataclass(frozen=True, slots=True)
+class _MaybeCut:
+    """The result of a committed update, whose value may have arrived in part."""
+
+    version: str
+
+
+def _parse_new_value(response: Response) -> bytes | _MaybeCut | None:
     response.expect(200, 204)
-    response.version()
-    return response.body if response.status == 200 else None
+    version = response.version()
+    if response.status == 204:
+        return None
+    return _MaybeCut(version) if response.may_be_cut else response.body
 
 
-def _parse_integer(response: Response) -> int:
-    return int(_parse_new_value(response) or b"")
+def _parse_integer(response: Response) -> int | _MaybeCut:
+    value = _parse_new_value(response)
+    return value if isinstance(value, _MaybeCut) else int(value or b"")

@@ -112,6 +112,17 @@ fn lock_is_released_however_the_command_ends() {
 }
 
 #[test]
+fn command_gets_the_endpoint_of_its_lock() {
+    let shell = Shell::with(["a"]);
+    let address = shell.0.address();
+    let script = format!(
+        r#"unset TRANDB_ENDPOINT; "$0" --endpoint {address} lock m -- printenv TRANDB_ENDPOINT"#
+    );
+    let ran = locked(&shell, &["--ttl=1m"], &script);
+    assert_eq!(ran.stdout.trim(), format!("http://{address}"));
+}
+
+#[test]
 fn version_of_the_lock_guards_a_transaction() {
     let shell = Shell::with(["a"]);
     let guarded = r#"printf 'check l %s\nput k 1' $TRANDB_LOCK_VERSION | "$0" txn"#;

@@ -10,8 +10,9 @@ mod election;
 mod index;
 mod payment;
 mod phantom;
+#[expect(clippy::disallowed_methods, reason = "due times are of the wall clock")]
 mod queue;
-mod redelivery;
+mod queue_under_faults;
 mod report;
 mod transfer;
 mod unique_index;
@@ -25,13 +26,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use http::{Method, Request, Response};
 use tokio::{
     sync::{Barrier, watch},
-    time::{sleep, timeout},
+    time::sleep,
 };
-use trandb_client::{Client, Endpoint, TowerTransport, Transaction, Transport, TransportError};
+use trandb_client::{Client, Endpoint, TowerTransport, Transport, TransportError};
 use trandb_common::wire::transaction::TransactionRequest;
 use trandb_integration_tests::in_process::InProcessServer;
 use trandb_server::TestServer;
@@ -114,7 +115,6 @@ fn pages_show_the_tested_programs() {
         include_str!("unique_index.rs"),
         include_str!("index.rs"),
         include_str!("queue.rs"),
-        include_str!("redelivery.rs"),
         include_str!("election.rs"),
         include_str!("discovery.rs"),
         include_str!("report.rs"),
@@ -164,7 +164,7 @@ async fn each_transfer_is_one_request() {
 #[tokio::test(start_paused = true)]
 async fn json_bodies_commit_until_their_condition_fails() {
     let (_server, client) = with_keys(&["booking/mon/x", "booking/mon/y"]).await;
-    client.put("ada", "39").await.expect("written");
+    client.put("account/ada", "39").await.expect("written");
     for json in blocks("json") {
         let request: TransactionRequest = serde_json::from_str(json).expect("a request");
         let (operations, predicates) = request.check().expect("legal");
@@ -173,8 +173,8 @@ async fn json_bodies_commit_until_their_condition_fails() {
         assert!(commit().await.expect_err(json).is_conflict());
     }
     let expected = [
-        "ada=19",
-        "bob=20",
+        "account/ada=19",
+        "account/bob=20",
         "booking/mon/ada=",
         "booking/mon/x=1",
         "booking/mon/y=1",
@@ -196,28 +196,6 @@ async fn address_has_one_user() {
     }
     let expected = format!("email/new={owner} email/old=z user/{owner}=new user/z=old");
     assert_eq!(contents(&client, "").await.join(" "), expected);
-}
-
-#[tokio::test(start_paused = true)]
-async fn jobs_are_claimed_once_and_in_order() {
-    let (server, client) = with_keys(&[]).await;
-    for job in 0..11 {
-        queue::append(&client, &job.to_string())
-            .await
-            .expect("appended");
-    }
-    let (rivals, _) = race(&server);
-    let claimed = join_all(RIVALS.map(|worker| queue::claim(&rivals, worker))).await;
-    let mut jobs: Vec<_> = claimed
-        .into_iter()
-        .filter_map(|job| job.expect("a result"))
-        .collect();
-    jobs.sort();
-    while let Some(job) = queue::claim(&client, "z").await.expect("a result") {
-        jobs.push(job);
-    }
-    assert_eq!(jobs, (0..11).map(|job| job.to_string()).collect::<Vec<_>>());
-    assert_eq!(contents(&client, "claimed/").await.len(), 11);
 }
 
 #[tokio::test(start_paused = true)]
@@ -355,16 +333,17 @@ async fn index_has_each_user_in_one_city() {
     let users_in = async |city| index::users_in(&client, city).await.expect("listed");
     join_all(RIVALS.map(|city| save(1, city))).await;
     assert_eq!(join_all(RIVALS.map(&users_in)).await.concat(), [1]);
-    for (id, city) in [(10, "York"), (9, "York"), (-1, "York"), (2, "York#2")] {
+    for (id, city) in [(10, "York"), (9, "York"), (2, "York/2"), (3, "York%2F2")] {
         save(id, city).await;
     }
-    assert_eq!(users_in("York").await, [-1, 9, 10]);
+    assert_eq!(users_in("York").await, [9, 10]);
+    assert_eq!(users_in("York/2").await, [2]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn order_is_paid_once() {
     let (server, client) = with_keys(&[]).await;
-    client.put("balance#ada#", "50").await.expect("written");
+    client.put("account/ada", "50").await.expect("written");
     let (rivals, _) = race(&server);
     let price = payment::Payment {
         from: "ada",
@@ -378,45 +357,7 @@ async fn order_is_paid_once() {
     let refused = payment::pay(&client, "3", &price).await;
     assert!(refused.expect_err("no money").is_unmet_condition());
     assert_eq!(
-        contents(&client, "balance").await,
-        ["balance#ada#=10", "balance#bob#=40"]
+        contents(&client, "account/").await,
+        ["account/ada=10", "account/bob=40"]
     );
-}
-
-/// The first worker dies in its first job. The 16 others wait for that job, and then share the rest.
-#[tokio::test(start_paused = true)]
-async fn queue_runs_each_job_once_and_redelivers_after_a_death() {
-    const JOBS: usize = 48;
-    let network = Network::start(&["--shards=2"]).with_latency();
-    let (client, runs) = (network.direct_client(), &AtomicUsize::new(0));
-    let handle = |tx: Transaction, job: Bytes| async move {
-        if runs.fetch_add(1, Ordering::Relaxed) == 0 {
-            std::future::pending::<()>().await;
-        }
-        sleep(Duration::from_millis(200)).await;
-        tx.add(format!("done/{}", job.escape_ascii()), 1)
-    };
-    let work = async |seed| redelivery::work(&network.seeded_client(seed), &handle).await;
-    redelivery::push(&client, "00").await.expect("pushed");
-    timeout(Duration::from_secs(1), work(0))
-        .await
-        .expect_err("it dies");
-    let produce = async {
-        sleep(Duration::from_secs(12)).await;
-        assert_eq!(contents(&client, "done/").await, ["done/00=1"]);
-        for job in 1..JOBS {
-            redelivery::push(&client, &format!("{job:02}"))
-                .await
-                .expect("pushed");
-        }
-        sleep(Duration::from_secs(15)).await;
-    };
-    tokio::select! {
-        ended = try_join_all((1..=16).map(&work)) => panic!("{ended:?}"),
-        () = produce => {}
-    }
-    let done: Vec<_> = (0..JOBS).map(|job| format!("done/{job:02}=1")).collect();
-    assert_eq!(contents(&client, "done/").await, done);
-    assert_eq!(contents(&client, "queue#").await, [""; 0]);
-    assert_eq!(runs.load(Ordering::Relaxed), JOBS + 1);
 }

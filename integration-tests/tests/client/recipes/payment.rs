@@ -1,5 +1,5 @@
 use serde::Serialize;
-use trandb_client::{Client, Error, key};
+use trandb_client::{Client, Error};
 
 #[derive(Serialize)]
 pub struct Payment<'a> {
@@ -13,13 +13,13 @@ pub async fn pay(client: &Client, order: &str, payment: &Payment<'_>) -> Result<
     let amount = i64::from(payment.amount);
     client
         .transaction(|tx| async move {
-            if tx.get(key!("payment", order)).await?.is_some() {
+            if tx.get(format!("payment/{order}")).await?.is_some() {
                 return Ok(false);
             }
-            tx.add(key!("balance", payment.from), -amount)?;
-            tx.require_at_least(key!("balance", payment.from), 0)?;
-            tx.add(key!("balance", payment.to), amount)?;
-            tx.put_json(key!("payment", order), payment)?;
+            tx.add(format!("account/{}", payment.from), -amount)?;
+            tx.require_at_least(format!("account/{}", payment.from), 0)?;
+            tx.add(format!("account/{}", payment.to), amount)?;
+            tx.put_json(format!("payment/{order}"), payment)?;
             Ok(true)
         })
         .await

@@ -1,4 +1,4 @@
-// Keys as folders: a folder is all keys that agree up to a `/` or a `:`.
+// Keys as folders: a folder is all keys that agree up to a `/`, a `:` or a `#`. Each part of a tuple key ends with `#`.
 
 const ROWS_PER_PAGE = 50;
 const KEYS_PER_SCAN = 1000;
@@ -27,7 +27,7 @@ async function readRange(route, query, signal) {
 
 /** @type {(key: string, prefix: string) => ?string} Returns the folder below `prefix` that has `key`, if any. */
 function subfolderOf(key, prefix) {
-  const delimiter = key.slice(prefix.length).search(/[/:]/);
+  const delimiter = key.slice(prefix.length).search(/[/:#]/);
   return delimiter < 0 ? null : key.slice(0, prefix.length + delimiter + 1);
 }
 
@@ -42,6 +42,19 @@ function compareRows({ path: a }, { path: b }) {
 }
 
 /**
+ * Returns the keys that are alone in a folder of their own name, as most tuple keys are. Makes at most one request, so
+ * a key behind a large folder may be missed.
+ * @type {(folders: string[], prefix: string, signal: AbortSignal) => Promise<object[]>}
+ */
+async function findLoneKeys(folders, prefix, signal) {
+  const candidates = folders.filter((path) => path.endsWith("#"));
+  if (candidates.length === 0) return [];
+  const { keys, next } = await readRange("/keys", { prefix, start: candidates[0], limit: KEYS_PER_SCAN }, signal);
+  const isAlone = (key, following) => (following ? !following.key.startsWith(key) : next === null);
+  return keys.filter(({ key }, index) => candidates.includes(key) && isAlone(key, keys[index + 1]));
+}
+
+/**
  * Lists one page of rows. The totals lack the keys within folders.
  * @param {Place} place
  * @param {AbortSignal} signal
@@ -49,8 +62,10 @@ function compareRows({ path: a }, { path: b }) {
  */
 export async function listPage({ prefix, start }, signal) {
   const page = Object.entries({ prefix, limit: ROWS_PER_PAGE + 1, ...(start !== null && { start }) });
-  const query = [...page, ["delimiter", "/"], ["delimiter", ":"]];
-  const { keys, folders = [], next } = await readRange("/keys", query, signal);
+  const query = [...page, ["delimiter", "/"], ["delimiter", ":"], ["delimiter", "#"]];
+  const { keys: plainKeys, folders: allFolders = [], next } = await readRange("/keys", query, signal);
+  const keys = [...plainKeys, ...(await findLoneKeys(allFolders, prefix, signal))];
+  const folders = allFolders.filter((path) => !keys.some(({ key }) => key === path));
   const rows = [
     ...keys.map(({ key, size, ttl }) => ({ path: key, isFolder: false, keys: 1, bytes: size, precision: "exact", expiresAt: expiryOf(ttl) })),
     ...folders.map((path) => ({ path, isFolder: true, keys: 0, bytes: 0, precision: "at least", expiresAt: null })),

@@ -136,7 +136,7 @@ function showList() {
 /** Shows a link to each folder above the list. */
 function showPath() {
   let prefix = "";
-  const links = (place.prefix.match(/[^/:]*[/:]/g) ?? []).map((name) => {
+  const links = (place.prefix.match(/[^/:#]*[/:#]/g) ?? []).map((name) => {
     prefix += name;
     return element("a", { href: linkTo({ prefix }) }, element("code", {}, visible(name)));
   });
@@ -178,8 +178,8 @@ byId("new-key").onclick = () => {
   openNewKey(place.prefix);
 };
 byId("editor").addEventListener("written", ({ detail: key }) => {
-  const isListed = key === null || key.startsWith(place.prefix) && folderOf(key) === folderOf(place.prefix);
-  const target = isListed || key === place.key ? { ...place, key } : { prefix: folderOf(key), start: null, key };
+  const isListed = key === null || key.startsWith(place.prefix) && folderOfKey(key) === folderOf(place.prefix);
+  const target = isListed || key === place.key ? { ...place, key } : { prefix: folderOfKey(key), start: null, key };
   stopReading();
   // The user may have changed to the overview during the write.
   if (parsePlace(location.hash)) pushPlace(target);

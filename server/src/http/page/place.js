@@ -7,8 +7,11 @@
  * @property {?string} key The key in the editor.
  */
 
-/** @type {(path: string) => string} Returns `path` up to its last `/` or `:`. */
-export const folderOf = (path) => path.slice(0, Math.max(path.lastIndexOf("/"), path.lastIndexOf(":")) + 1);
+/** @type {(path: string) => string} Returns `path` up to its last `/`, `:` or `#`. */
+export const folderOf = (path) => path.slice(0, Math.max(...["/", ":", "#"].map((end) => path.lastIndexOf(end))) + 1);
+
+/** @type {(key: ?string) => string} Returns the folder that lists `key`. The final `#` of a tuple key ends no folder. */
+export const folderOfKey = (key) => folderOf((key ?? "").replace(/#$/, ""));
 
 /**
  * Returns the place that a fragment names, or `null` for another view.
@@ -20,9 +23,9 @@ export function parsePlace(fragment) {
   if (!match) return null;
   const query = new URLSearchParams(match[1]);
   const key = query.get("key") || null;
-  const prefix = query.get("prefix") ?? folderOf(key ?? "");
+  const prefix = query.get("prefix") ?? folderOfKey(key);
   // The watch of the prefix has to cover the key.
-  if (key !== null && !key.startsWith(prefix)) return { prefix: folderOf(key), start: null, key };
+  if (key !== null && !key.startsWith(prefix)) return { prefix: folderOfKey(key), start: null, key };
   return { prefix, start: query.get("start") || null, key };
 }
 
@@ -31,9 +34,9 @@ export function parsePlace(fragment) {
  * @param {Partial<Place>} place
  * @returns {string}
  */
-export function linkTo({ key = null, start = null, prefix = folderOf(key ?? "") }) {
+export function linkTo({ key = null, start = null, prefix = folderOfKey(key) }) {
   const query = new URLSearchParams({
-    ...(prefix !== folderOf(key ?? "") && { prefix }),
+    ...(prefix !== folderOfKey(key) && { prefix }),
     ...(start !== null && { start }),
     ...(key !== null && { key }),
   }).toString();

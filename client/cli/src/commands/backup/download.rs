@@ -22,6 +22,9 @@ use crate::{
 /// The shortest wait for the next bytes. The server waits for elections and for undecided transactions.
 const READ_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
+/// The longest wait for a connection while other endpoints remain.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The longest error response that is read, in bytes.
 const PROBLEM_BYTES_MAX: u64 = 64 * 1024;
 
@@ -65,22 +68,31 @@ fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
     Err(Failure::refused(Refusal::LastCopy, what).with_hint("name another file"))
 }
 
-/// Asks one endpoint after another.
+/// Asks one endpoint after another. If all fail, a server's refusal is reported before a missing response.
 async fn request_any(global: &Global) -> Result<Response, Failure> {
-    let client = Context::new(global)?
-        .credentials
-        .http_client(global.endpoint.iter().any(Endpoint::is_https))
-        .connect_timeout(global.timeout)
-        .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
-        .build()
-        .map_err(|error| Failure::internal(&error))?;
-    let (last, others) = global.endpoint.split_last().expect("there is a default");
-    for endpoint in others {
-        if let Ok(response) = request(&client, endpoint).await {
-            return Ok(response);
+    let credentials = Context::new(global)?.credentials;
+    let mut reported: Option<Failure> = None;
+    for (number, endpoint) in (1..).zip(&global.endpoint) {
+        let connect_timeout = if number < global.endpoint.len() {
+            CONNECT_TIMEOUT.min(global.timeout)
+        } else {
+            global.timeout
+        };
+        let client = credentials
+            .http_client(endpoint.is_https())
+            .connect_timeout(connect_timeout)
+            .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
+            .build()
+            .map_err(|error| Failure::internal(&error))?;
+        match request(&client, endpoint).await {
+            Ok(response) => return Ok(response),
+            Err(failure) => {
+                let refusal = reported.filter(|earlier| earlier.exit != Exit::RetryLater);
+                reported = refusal.or(Some(failure));
+            }
         }
     }
-    request(&client, last).await
+    Err(reported.expect("there is a default endpoint"))
 }
 
 async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failure> {

@@ -23,7 +23,7 @@ use crate::{
     context::Context,
     failure::Failure,
     io::interrupt::Interrupt,
-    options::{global::Global, times::time_limit},
+    options::{files::no_stream, global::Global, times::time_limit},
 };
 
 pub(crate) const AFTER_HELP: &str = "\
@@ -50,7 +50,7 @@ pub(crate) struct Backup {
     file: Option<PathBuf>,
     /// Run a continuous backup into this directory: save all keys, and then every change. `trandb restore` can restore
     /// any saved moment
-    #[arg(long, value_name = "DIRECTORY")]
+    #[arg(long, value_name = "DIRECTORY", value_parser = no_stream())]
     follow: Option<PathBuf>,
     /// How far back a continuous backup can be restored. Older files are deleted. If the backup has missed changes, the
     /// last files before that gap are kept longer [default: the time that the directory was last followed with, or 24h]
@@ -89,14 +89,8 @@ pub(crate) async fn run(global: &Global, options: &Backup) -> Result<(), Failure
     match &options.command {
         Some(BackupCommand::Verify { file }) if file.is_dir() => follow::verify(file, global.json),
         Some(BackupCommand::Verify { file }) => file::verify(file)?.say("verified", global.json),
-        None => {
-            let path = options
-                .file
-                .as_deref()
-                .filter(|path| path.as_os_str() != "-");
-            download::download(global, path)
-                .await?
-                .say("saved", global.json)
-        }
+        None => download::download(global, options.file.as_deref())
+            .await?
+            .say("saved", global.json),
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Tests: at the end of this file and in `tests/it/cluster.rs`.
 
+mod distribution;
+mod preview;
 pub(crate) mod replicas;
 pub(crate) mod reshard;
 pub(crate) mod shrink;

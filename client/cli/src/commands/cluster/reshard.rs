@@ -3,16 +3,16 @@
 //! The command is idempotent, so that a deployment can run it after each change. A number that the cluster has
 //! passed is no error either: the rollback of a deployment lowers its setting, but merges no shards.
 //!
-//! Tests: against real nodes, `integration-tests/tests/cluster/resharding.rs`.
+//! Tests: `tests/it/reshard.rs`, and against real nodes `integration-tests/tests/cluster/resharding.rs`.
 
-use std::time::Duration;
+use std::{num::NonZeroU16, time::Duration};
 
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use trandb_client::cluster::ClusterOverview;
 use trandb_common::{ErrorCode, Partitioning, limits::SHARDS_MAX};
 
-use super::{done, shard_count, unreached_target};
+use super::{done, preview::Preview, shard_count, unreached_target};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -30,7 +30,7 @@ pub(crate) struct Reshard {
 
     /// Pattern of key prefixes whose keys stay in one shard. For example, 'tenant/*/' keeps the keys of each tenant
     /// together. Repeat the flag, or separate the patterns by commas. You can choose patterns only while the cluster
-    /// has a single shard
+    /// has a single shard. For tuple keys, the pattern is 'tenant#*#'
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     partition: Vec<String>,
 
@@ -41,6 +41,14 @@ pub(crate) struct Reshard {
     /// Exit as soon as the cluster has accepted the change, without waiting for the shards to split
     #[arg(long, conflicts_with = "wait")]
     detach: bool,
+
+    /// Only print how many keys each pattern matches, and how the keys would fill the shards
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Do not ask at a terminal if a pattern matches no key
+    #[arg(long)]
+    yes: bool,
 }
 
 /// Sets the number of shards, and shows the progress until the cluster has it.
@@ -50,12 +58,25 @@ pub(crate) async fn reshard(context: &Context, options: &Reshard) -> Result<(), 
         ref partition,
         wait,
         detach,
+        dry_run,
+        yes,
     } = *options;
     let partitioning = Partitioning::new(partition)
         .map_err(|error| Failure::new(Exit::Refused, format!("--partition: {error}")))?;
-    let (began, client, target) = (Instant::now(), &context.client, usize::from(count));
+    let (client, target) = (&context.client, usize::from(count));
     let finished = format!("the cluster has {count} shards");
     let before = client.cluster_overview().await?;
+    let preview = Preview {
+        context,
+        before: &before,
+        partitioning: &partitioning,
+        shards: NonZeroU16::new(count).expect("clap refuses 0"),
+    };
+    if dry_run {
+        return preview.dry_run().await;
+    }
+    preview.confirm(yes).await?;
+    let began = Instant::now();
     let has_the_patterns = partitioning.is_empty() || partitioning.patterns() == before.partitions;
     // A deployment may repeat the command on a cluster whose protocol is still too old to split shards.
     if has_the_patterns

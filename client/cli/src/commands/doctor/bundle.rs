@@ -7,13 +7,20 @@ use serde_json::to_vec_pretty;
 use trandb_client::slow::SlowRequests;
 
 use super::{finding::Report, survey::Survey};
-use crate::{failure::Failure, io::output::Output};
+use crate::{
+    failure::{Exit, Failure},
+    io::output::Output,
+};
 
 /// Writes the findings and the responses of all nodes as a compressed tar file.
 pub(super) fn write(path: &Path, survey: &Survey, report: &Report) -> Result<(), Failure> {
     let bytes =
         pack(survey, report).map_err(|error| Failure::local("cannot pack the bundle", &error))?;
     let mut output = Output::open(Some(path))?;
+    if output.is_terminal() {
+        let what = "a bundle is binary, and is not written to a terminal";
+        return Err(Failure::new(Exit::Refused, what).with_hint("name a file"));
+    }
     output.write(&bytes)?;
     output.finish()
 }

@@ -25,14 +25,14 @@ use self::{
 };
 use crate::{
     failure::{Exit, Failure},
-    io::{output::Output, print::as_json},
-    options::global::Global,
+    io::{output::Output, print::as_json, progress},
+    options::{files::is_standard_stream, global::Global},
 };
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Also pack the findings with each node's metrics, settings and recent log lines into a
-    /// .tar.gz file, without keys, values or secrets
+    /// .tar.gz file, without keys, values or secrets. With `-` it goes to standard output, and the findings to standard error
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "trandb-doctor.tar.gz")]
     bundle: Option<PathBuf>,
 
@@ -44,15 +44,21 @@ pub(crate) struct Options {
 pub(crate) async fn doctor(global: &Global, options: &Options) -> Result<(), Failure> {
     let survey = Survey::collect(global).await?;
     let report = examine(&survey);
-    let mut output = Output::stdout();
-    if global.json {
-        output.write(&as_json(&report)?)?;
+    let findings = if global.json {
+        as_json(&report)?
     } else {
-        output.write(report.to_string().as_bytes())?;
+        report.to_string().into_bytes()
+    };
+    let mut output = Output::stdout();
+    let is_bundle_piped = options.bundle.as_deref().is_some_and(is_standard_stream);
+    if is_bundle_piped {
+        progress::say(&findings);
+    } else {
+        output.write(&findings)?;
     }
     if let Some(path) = &options.bundle {
         bundle::write(path, &survey, &report)?;
-        if !global.json {
+        if !global.json && !is_bundle_piped {
             output.write(format!("bundle: {}\n", path.display()).as_bytes())?;
         }
     }

@@ -9,6 +9,7 @@ use super::{
     finding::{Check, Report, counted, listed},
     survey::{Node, Survey},
 };
+use crate::commands::patterns::{Pattern, Search};
 
 /// The share of the memory that data and bodies in flight may take. The defaults give them 84 %.
 const MEMORY_PERCENT_MAX: u64 = 90;
@@ -46,6 +47,11 @@ const ONE_ZONE: Check = Check::warning(
     "one_zone",
     "Spread the nodes over three failure domains, and name each with --zone.",
 );
+const UNMATCHED_PATTERN: Check = Check::warning(
+    "unmatched_pattern",
+    "Compare it with `trandb list --folders`: tuple keys have # in place of /. Only a new database can have other \
+     patterns.",
+);
 const CLOCKS_APART: Check = Check::warning(
     "clocks_apart",
     "Synchronize the clocks by NTP. Logs and the expiry of tokens and certificates depend on them.",
@@ -71,6 +77,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     }
     placement(&survey.cluster, report);
     clocks(survey, report);
+    patterns(survey, report);
     for flag in ["dead-after", "recovery", "fsync"] {
         if let Some(values) = differences(survey, |node| node.settings.get(flag)) {
             report.add(SETTINGS_DIFFER, format!("--{flag} is {values}"));
@@ -178,4 +185,19 @@ fn differences(survey: &Survey, value: impl Fn(&Diagnostics) -> Option<&String>)
         .iter()
         .map(|(value, nodes)| format!("{value} on {}", listed(nodes)));
     (nodes.len() > 1).then(|| values.collect::<Vec<_>>().join("; "))
+}
+
+/// Reports the patterns of partitions that match no key.
+fn patterns(survey: &Survey, report: &mut Report) {
+    let unmatched = match &survey.unmatched_patterns {
+        Ok(unmatched) => unmatched,
+        Err(cause) => return report.unchecked.push(format!("the patterns: {cause}")),
+    };
+    for (text, search) in unmatched {
+        let detail = Pattern::new(text).describe_miss(*search);
+        match search {
+            Search::Absent => report.add(UNMATCHED_PATTERN, detail),
+            _ => report.unchecked.push(detail),
+        }
+    }
 }

@@ -17,7 +17,11 @@ use trandb_client::{
 
 use super::metrics::Metrics;
 use crate::{
-    commands::{claim, cluster::unreached_target},
+    commands::{
+        claim,
+        cluster::unreached_target,
+        patterns::{Search, find_unmatched},
+    },
     failure::{Exit, Failure},
     options::{credentials::Credentials, global::Global},
 };
@@ -40,6 +44,8 @@ pub(super) struct Survey {
     pub(super) claims: Result<Vec<Claim>, String>,
     /// Whether the record of an unfinished restore exists. Fails if the token may not read it.
     pub(super) has_restore_key: Result<bool, String>,
+    /// The patterns for which no key was found. Fails while a shard is down, and without an admin token.
+    pub(super) unmatched_patterns: Result<Vec<(String, Search)>, String>,
 }
 
 /// The responses of one node.
@@ -98,10 +104,11 @@ impl Survey {
             .map(|member| ask_member(global, credentials, endpoint, member));
         // A shard that is down should not delay the report.
         let client = build_client(global, credentials, endpoint, 0)?;
-        let (responses, claims, restore_record) = tokio::join!(
+        let (responses, claims, restore_record, unmatched_patterns) = tokio::join!(
             join_all(requests),
             claim::list_for_report(&client),
             client.get(RESTORE_KEY),
+            search_patterns(&client, &nodes),
         );
         let mut unreached = Vec::new();
         for (&member, response) in remaining.iter().zip(responses) {
@@ -120,6 +127,7 @@ impl Survey {
             has_restore_key: restore_record
                 .map(|record| record.is_some())
                 .map_err(|error| error.to_string()),
+            unmatched_patterns,
         })
     }
 
@@ -128,6 +136,17 @@ impl Survey {
         let nodes = self.nodes.iter();
         nodes.filter_map(|node| Some((node, node.diagnostics.as_ref().ok()?)))
     }
+}
+
+/// Returns the patterns of the `nodes` for which no key is found.
+async fn search_patterns(client: &Client, nodes: &[Node]) -> Result<Vec<(String, Search)>, String> {
+    let Some(node) = nodes.iter().find(|node| !node.partitions.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    // Diagnostics need an admin token. The listings of another token may lack keys.
+    node.diagnostics.as_ref().map_err(String::clone)?;
+    let unmatched = find_unmatched(client, &node.partitions).await;
+    unmatched.map_err(|error| error.to_string())
 }
 
 /// Returns a client of one endpoint.

@@ -13,6 +13,7 @@ use super::{
     metrics::Metrics,
     survey::{Node, Survey},
 };
+use crate::commands::patterns::Search;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 
@@ -72,6 +73,7 @@ fn healthy() -> Survey {
         unreached: Vec::new(),
         claims: Ok(Vec::new()),
         has_restore_key: Ok(false),
+        unmatched_patterns: Ok(Vec::new()),
     }
 }
 
@@ -566,4 +568,16 @@ fn latest_backup_of_either_kind_is_shown() {
         json!(examine(&survey))["last_backup"],
         json!({ "time": "2027-01-15T07:59:58.000Z", "age_seconds": 2, "kind": "continuous", "node": "n3" })
     );
+}
+
+#[test]
+fn pattern_is_reported_only_if_it_certainly_matches_no_key() {
+    for (search, expected) in [
+        (Search::Absent, "unmatched_pattern"),
+        (Search::Unfinished, ""),
+    ] {
+        finds(expected, |survey| {
+            survey.unmatched_patterns = Ok(vec![("t/*/".to_owned(), search)]);
+        });
+    }
 }

@@ -1,7 +1,11 @@
 //! The output of an export, and its progress.
 
-use std::path::{Path, PathBuf};
+use std::{
+    io::Write as _,
+    path::{Path, PathBuf},
+};
 
+use flate2::{Compression, write::GzEncoder};
 use trandb_client::{Key, Ttl};
 
 use crate::{
@@ -15,6 +19,8 @@ use crate::{
 
 pub(super) struct Lines {
     output: Output,
+    /// Compresses the lines for a file named `*.gz`. Its buffer is emptied after each line.
+    gzip: Option<GzEncoder<Vec<u8>>>,
     /// The file that appears, or is replaced, at the end.
     replaced: Option<PathBuf>,
     progress: KeyProgress,
@@ -24,10 +30,14 @@ pub(super) struct Lines {
 }
 
 impl Lines {
-    /// Opens the file at `path`, or standard output without a path.
+    /// Opens the file at `path`, or standard output without a path and for `-`.
     pub(super) fn open(path: Option<&Path>) -> Result<Self, Failure> {
         let output = Output::open(path)?;
+        let is_gzip = path
+            .and_then(Path::extension)
+            .is_some_and(|it| it.eq_ignore_ascii_case("gz"));
         Ok(Self {
+            gzip: is_gzip.then(|| GzEncoder::new(Vec::new(), Compression::default())),
             replaced: path
                 .filter(|_| output.appears_at_the_end())
                 .map(Path::to_owned),
@@ -53,7 +63,14 @@ impl Lines {
         self.line.clear();
         export_format::append(&mut self.line, &key, value, ttl)
             .map_err(|error| Failure::internal(&error))?;
-        self.output.write(&self.line)?;
+        if let Some(gzip) = &mut self.gzip {
+            gzip.write_all(&self.line)
+                .map_err(|error| Failure::internal(&error))?;
+            self.output.write(gzip.get_ref())?;
+            gzip.get_mut().clear();
+        } else {
+            self.output.write(&self.line)?;
+        }
         self.progress.count_key(value.len() as u64);
         self.progress.advance_bar(value.len() as u64);
         self.last = Some(key);
@@ -61,8 +78,12 @@ impl Lines {
     }
 
     /// Completes the output. Returns the number of keys, and the totals.
-    pub(super) fn finish(self) -> Result<(u64, Totals), Failure> {
+    pub(super) fn finish(mut self) -> Result<(u64, Totals), Failure> {
         self.progress.clear();
+        if let Some(gzip) = self.gzip {
+            let rest = gzip.finish().map_err(|error| Failure::internal(&error))?;
+            self.output.write(&rest)?;
+        }
         self.output.finish()?;
         Ok((self.progress.keys(), self.progress.totals()))
     }

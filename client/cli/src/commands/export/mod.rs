@@ -43,7 +43,8 @@ pub(crate) struct Export {
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
 
-    /// Write to a file, which is replaced only when the export is complete
+    /// Write to a file, which is replaced only when the export is complete. A name that ends with .gz is compressed by
+    /// gzip, and `-` is standard output
     #[arg(long, short, value_name = "FILE")]
     output: Option<PathBuf>,
 

@@ -13,10 +13,7 @@
 
 mod write;
 
-use std::{
-    collections::{BTreeMap, HashSet, VecDeque},
-    path::PathBuf,
-};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use clap::Args;
 use indicatif::HumanCount;
@@ -38,7 +35,7 @@ use crate::{
         progress::{self, KeyProgress, Totals},
         text::Text,
     },
-    options::concurrency::Concurrency,
+    options::{concurrency::Concurrency, files::InputFile},
 };
 
 /// The largest total size of values in flight. A larger value is sent alone.
@@ -58,9 +55,8 @@ and names the line to resume from.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// Read from a file instead of standard input
-    #[arg(long, short, value_name = "FILE")]
-    input: Option<PathBuf>,
+    #[command(flatten)]
+    input: InputFile,
 
     /// Do not overwrite existing keys, and report how many were skipped
     #[arg(long)]
@@ -78,7 +74,7 @@ pub(crate) struct Import {
 pub(crate) async fn import(context: &Context, options: &Import) -> Result<(), Failure> {
     // Before the first read, which a pipe may block.
     let interrupt = Interrupt::listen_with_sigterm()?;
-    let text = Text::open(options.input.as_deref())?;
+    let text = Text::open(options.input.path())?;
     let progress = KeyProgress::new(text.size, false);
     let records = input::read(text, options.from_line)?;
     let mut run = Run::new(context.client.clone(), options, progress);
@@ -320,7 +316,7 @@ mod tests {
     #[tokio::test]
     async fn values_in_flight_are_bounded() {
         let options = Import {
-            input: None,
+            input: InputFile::default(),
             if_absent: false,
             from_line: 1,
             concurrency: Concurrency { requests: 64 },

@@ -57,6 +57,8 @@ pub(super) struct Holder<'a> {
     pub(super) name: &'a Key,
     pub(super) value: &'a str,
     pub(super) terms: &'a Terms,
+    /// The command's `TRANDB_ENDPOINT`.
+    pub(super) endpoints: String,
     /// The parent, if this process is the [keeper](super::roles) of a command.
     pub(super) front: Option<Pid>,
 }
@@ -168,6 +170,7 @@ impl Holder<'_> {
                 leadership.fencing_token().to_string(),
             ),
             ("TRANDB_LOCK_VERSION", leadership.version().to_string()),
+            ("TRANDB_ENDPOINT", self.endpoints.clone()),
         ];
         let (grace, lost) = (self.terms.kill_after, || {
             self.lost(": the command was ended")

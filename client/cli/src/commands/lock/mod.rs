@@ -23,6 +23,7 @@ use crate::{
     context::{Context, LazyContext},
     failure::Failure,
     io::{escape, export_format::Payload, print::print},
+    options::global::Global,
 };
 
 pub(crate) const LOCK_HELP: &str = "\
@@ -32,9 +33,10 @@ lock was not acquired. If renewals fail, the command and its children are ended 
 expire, and the exit code is 10. They are also ended if `trandb` is killed.
 
 Signals and the terminal reach the command. A job that is stopped, as by Ctrl-Z, keeps its lock.
+The command gets the endpoints of the lock in TRANDB_ENDPOINT, but no credentials from flags.
 
-A command can outlive its lock if the machine pauses or the key is deleted. The command gets two
-environment variables, with which a resource can refuse the writes of a former holder:
+A command can outlive its lock if the machine pauses or the key is deleted. Its environment has two
+more variables, with which a resource can refuse the writes of a former holder:
   TRANDB_LOCK_VERSION     for the line `check NAME $TRANDB_LOCK_VERSION` of `trandb txn`
   TRANDB_FENCING_TOKEN    a number that is greater than that of every earlier holder
 
@@ -90,7 +92,11 @@ impl Elect {
     }
 }
 
-pub(crate) async fn lock(context: &LazyContext<'_>, options: Lock) -> Result<(), Failure> {
+pub(crate) async fn lock(
+    context: &LazyContext<'_>,
+    global: &Global,
+    options: Lock,
+) -> Result<(), Failure> {
     let campaign = Elect {
         name: options.name,
         value: Some(String::new()),
@@ -98,11 +104,15 @@ pub(crate) async fn lock(context: &LazyContext<'_>, options: Lock) -> Result<(),
         follow: false,
         terms: options.terms,
     };
-    elect(context, campaign).await
+    elect(context, global, campaign).await
 }
 
 /// Only the holder of the key creates the context, since a token's file may be a pipe.
-pub(crate) async fn elect(context: &LazyContext<'_>, options: Elect) -> Result<(), Failure> {
+pub(crate) async fn elect(
+    context: &LazyContext<'_>,
+    global: &Global,
+    options: Elect,
+) -> Result<(), Failure> {
     let Some(value) = &options.value else {
         return observe(context.get()?, &options).await;
     };
@@ -119,6 +129,7 @@ pub(crate) async fn elect(context: &LazyContext<'_>, options: Elect) -> Result<(
         name: &options.name,
         value,
         terms: &options.terms,
+        endpoints: global.endpoint_list(),
         front,
     };
     Box::pin(holder.run()).await

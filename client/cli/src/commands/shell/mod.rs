@@ -118,7 +118,7 @@ impl Shell<'_> {
         let mut history = file
             .as_ref()
             .map_or_else(|| FileHistory::with_config(&config), HistoryFile::load);
-        let endpoints = self.endpoints();
+        let endpoints = self.global.endpoint_list();
         progress::say(
             format!(
                 "TranDB at {endpoints}. Tab completes, `help` lists the commands, Ctrl-D ends.\n"
@@ -180,23 +180,13 @@ impl Shell<'_> {
             .pass_on(&self.context.credentials, &mut process);
         let timeout = humantime::format_duration(global.timeout);
         process
-            .env("TRANDB_ENDPOINT", self.endpoints())
+            .env("TRANDB_ENDPOINT", global.endpoint_list())
             .arg(format!("--timeout={timeout}"))
             .arg(format!("--retries={}", global.retries))
             .args(global.json.then_some("--json"))
             .args(words)
             .stdin(input);
         result_of(process.status())
-    }
-
-    fn endpoints(&self) -> String {
-        let endpoints: Vec<_> = self
-            .global
-            .endpoint
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        endpoints.join(",")
     }
 }
 

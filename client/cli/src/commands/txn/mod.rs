@@ -7,11 +7,7 @@
 
 mod script;
 
-use std::{
-    fmt::Write as _,
-    io::Read as _,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Write as _, io::Read as _, path::Path};
 
 use clap::Args;
 use serde::Serialize;
@@ -28,6 +24,7 @@ use crate::{
         escape, export_format::Payload, interrupt::Interrupt, output::Output, print::as_json,
         progress::format_key_count, source::cannot_read, text::Text,
     },
+    options::files::InputFile,
 };
 
 /// The length at which the table cuts a value.
@@ -78,9 +75,8 @@ printed id. Ctrl-C aborts the transaction, unless it has committed.";
 
 #[derive(Debug, Args)]
 pub(crate) struct Txn {
-    /// Read from a file instead of standard input
-    #[arg(long, short, value_name = "FILE")]
-    input: Option<PathBuf>,
+    #[command(flatten)]
+    input: InputFile,
 
     /// The transaction's id, a UUID. If you send a transaction again with the same id, it is applied only once
     #[arg(long, value_name = "ID")]
@@ -101,7 +97,7 @@ impl Body {
 }
 
 pub(crate) async fn txn(context: &Context, options: &Txn) -> Result<(), Failure> {
-    let text = read(options.input.as_deref())
+    let text = read(options.input.path())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let (id, body) = understand(&text)?;
     let id = match (options.id, id) {

@@ -14,7 +14,10 @@ use super::System;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    options::{credentials::Credentials, global::Global},
+    options::{
+        credentials::Credentials,
+        global::{Global, without_blanks},
+    },
 };
 
 /// The size of the largest cluster.
@@ -54,7 +57,7 @@ fn etcd(global: &Global) -> Result<Vec<Node>, Failure> {
 }
 
 fn redis(global: &Global) -> Result<Vec<Node>, Failure> {
-    let nodes = global.urls.iter().map(|url| {
+    let nodes = without_blanks(&global.urls).map(|url| {
         let store = Redis::new(url).map_err(|error| {
             Failure::new(Exit::Refused, format!("an endpoint is invalid: {error}"))
                 .with_hint("name each server in --endpoint, as redis://[:PASSWORD@]HOST[:PORT]")

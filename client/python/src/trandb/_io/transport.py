@@ -40,8 +40,8 @@ class TransportNetwork:
                         scope.deadline = anyio.current_time() + deadline.at - now()
                 finally:
                     await body.close()
-                _check_end(request, head)
-                return Response(head.status_code, head.headers, bytes(content), sent_at)
+                may_be_cut = _check_end(request, head)
+                return Response(head.status_code, head.headers, bytes(content), sent_at, may_be_cut=may_be_cut)
         except _ERRORS as error:
             raise broken(endpoint, error, is_unsent=isinstance(error, _UNSENT)) from error
         raise timed_out(endpoint, deadline.at - sent_at, len(content))
@@ -66,13 +66,16 @@ class TransportNetwork:
         """The transport belongs to the caller."""
 
 
-def _check_end(request: Request, response: httpx.Response) -> None:
-    """Raises if a body without a length has ended by a cut of TLS."""
+def _check_end(request: Request, response: httpx.Response) -> bool:
+    """Returns whether a body without a length may be cut. Under TLS a cut shows, and raises."""
     has_length = "content-length" in response.headers or "transfer-encoding" in response.headers
     if has_length or response.status_code != 200 or request.method == "HEAD" or response.http_version == "HTTP/2":
-        return
-    if (stream := response.extensions.get("network_stream")) and (tls := stream.get_extra_info("ssl_object")):
+        return False
+    if not (stream := response.extensions.get("network_stream")):
+        return False
+    if tls := stream.get_extra_info("ssl_object"):
         check_close_notify(tls)
+    return not tls
 
 
 class _Body:

@@ -1,0 +1,65 @@
+//! Lists of endpoints, and the credentials for them.
+
+use std::fs;
+
+use trandb_common::{ErrorCode, Problem};
+use wiremock::{
+    Mock, MockServer, Request, ResponseTemplate,
+    matchers::{any, header},
+};
+
+use crate::{
+    fake::{Fake, answer_with, no_server},
+    run::{trandb_at, trandb_fed},
+};
+
+#[test]
+fn status_finds_the_ready_endpoint() {
+    let (ready, not_ready) = (Fake::start(), Fake::start());
+    not_ready.set_not_ready();
+    let others = format!("{},{}", no_server(), not_ready.url());
+    let all = format!("{others},{}", ready.url());
+    assert_eq!(trandb_at(&all, &["status"]).ok(), "ready\n");
+    let stderr = trandb_at(&others, &["status"]).fails_with(5);
+    assert!(stderr.contains("is not ready"), "{stderr}");
+}
+
+#[test]
+fn list_of_endpoints_may_end_with_a_comma() {
+    let fake = Fake::start();
+    trandb_at(&format!("{0}, {0},", fake.url()), &["count"]).ok();
+    trandb_at(",", &["count"]).fails_with(2);
+}
+
+#[test]
+fn backup_reports_a_refusal_before_a_dead_endpoint() {
+    let fake = Fake::start();
+    let refusal = Problem::new(ErrorCode::Forbidden, "as told");
+    fake.answer_path("/backup", answer_with(&refusal));
+    let both = format!("{},{}", fake.url(), no_server());
+    trandb_at(&both, &["backup", "-"]).fails_with(4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_comes_from_a_renewed_file_or_from_standard_input() {
+    let (server, file) = (
+        MockServer::start().await,
+        tempfile::NamedTempFile::new().expect("a file"),
+    );
+    let path = file.path().to_owned();
+    fs::write(&path, "old\n").expect("written");
+    let count = ResponseTemplate::new(200).set_body_json(serde_json::json!({ "count": 7 }));
+    let accepted = Mock::given(header("authorization", "Bearer new"));
+    accepted.respond_with(count).mount(&server).await;
+    let renew_and_refuse = move |_: &Request| {
+        fs::write(&path, "new\n").expect("written");
+        answer_with(&Problem::new(ErrorCode::Unauthorized, "as told"))
+    };
+    let others = Mock::given(any()).respond_with(renew_and_refuse);
+    others.mount(&server).await;
+
+    let flag = format!("--token-file={}", file.path().display());
+    assert_eq!(trandb_at(&server.uri(), &["count", &flag]).ok(), "7\n");
+    let fed = trandb_fed(&server.uri(), &["count", "--token-file=-"], b"new\n");
+    assert_eq!(fed.ok(), "7\n");
+}

@@ -1,0 +1,60 @@
+//! The Rust client in the table of network cases. `docs/internals/drivers.md` describes the protocol.
+
+use std::{env, error::Error, io, iter, time::Duration};
+
+use serde_json::{Value, json};
+use trandb_client::{Client, Outcome, RetryPolicy};
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let client = connect()?;
+    for line in io::stdin().lines() {
+        let (key, value): (String, Option<String>) = serde_json::from_str(&line?)?;
+        let result = call(&client, &key, value).await;
+        println!("{}", result.unwrap_or_else(|error| describe(&error)));
+    }
+    Ok(())
+}
+
+fn connect() -> Result<Client, Box<dyn Error>> {
+    let [timeout, attempt_timeout, retries] = serde_json::from_str(&env::var("LIMITS")?)?;
+    let mut builder = Client::builder()
+        .timeout(Duration::from_secs(u64::from(timeout)))
+        .try_timeout(Duration::from_secs(u64::from(attempt_timeout)))
+        .retries(RetryPolicy::default().max_retries(retries));
+    for endpoint in env::var("TRANDB_ENDPOINT")?.split(',') {
+        builder = builder.endpoint(endpoint);
+    }
+    if let Ok(file) = env::var("TRANDB_TOKEN_FILE") {
+        builder = builder.token_file(file);
+    }
+    #[cfg(feature = "tls")]
+    if let Ok(file) = env::var("TRANDB_CA_CERT") {
+        builder = builder.ca_certificates(std::fs::read(file)?);
+    }
+    Ok(builder.build()?)
+}
+
+async fn call(
+    client: &Client,
+    key: &str,
+    value: Option<String>,
+) -> Result<Value, trandb_client::Error> {
+    if let Some(value) = value {
+        client.put(key, value).idempotent().await?;
+        return Ok(json!({}));
+    }
+    let value = client.get_value(key).await?;
+    Ok(json!({ "value": value.as_deref().map(String::from_utf8_lossy) }))
+}
+
+fn describe(error: &trandb_client::Error) -> Value {
+    let kind = match error.outcome() {
+        Outcome::Unknown => "unknown",
+        Outcome::NotCommitted if error.is_retryable() => "failed",
+        Outcome::NotCommitted => "refused",
+    };
+    let causes = iter::successors(Some(error as &dyn Error), |&error| error.source());
+    let messages: Vec<_> = causes.map(ToString::to_string).collect();
+    json!({ "error": kind, "message": messages.join(": ") })
+}

@@ -1,0 +1,140 @@
+//! The end of an attempt: when it has stood still for too long, or at the deadline of its call.
+//!
+//! Only the client's own network transport reports progress. With any other transport, an attempt stands still from its
+//! start, and its request may have been sent.
+
+use std::{
+    pin::Pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use http::Request;
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
+use tokio::time::{Instant, timeout_at};
+
+use super::TransportError;
+use crate::{Endpoint, error::Kind};
+
+/// Many endpoints must not make the time to connect too short for a distant node.
+pub(super) const CONNECT_SHARE_MIN: Duration = Duration::from_millis(500);
+
+/// The time limits of one attempt.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Patience {
+    deadline: Instant,
+    /// The longest time without progress.
+    standstill: Duration,
+    /// The number of endpoints that the call has yet to try after this attempt.
+    untried: usize,
+}
+
+impl Patience {
+    pub(crate) fn new(deadline: Instant, standstill: Duration) -> Self {
+        Self {
+            deadline,
+            standstill,
+            untried: 0,
+        }
+    }
+
+    /// Waits until `deadline`, with or without progress.
+    pub(crate) fn until(deadline: Instant) -> Self {
+        Self::new(deadline, deadline.saturating_duration_since(Instant::now()))
+    }
+
+    /// Limits the time to connect, so that each of `untried` further endpoints gets an equal share.
+    pub(crate) fn before(self, untried: usize) -> Self {
+        Self { untried, ..self }
+    }
+
+    pub(crate) fn has_ended(self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    /// Runs `work`, which sends a request to `endpoint`, until a limit is reached.
+    pub(crate) async fn run<F: Future + ?Sized>(
+        self,
+        endpoint: &Endpoint,
+        progress: Option<&Progress>,
+        mut work: Pin<&mut F>,
+    ) -> Result<F::Output, Kind> {
+        let start = Instant::now();
+        loop {
+            if let Ok(output) = timeout_at(self.end(start, progress), work.as_mut()).await {
+                return Ok(output);
+            }
+            let end = self.end(start, progress);
+            if end > Instant::now() {
+                continue;
+            }
+            let (endpoint, after) = (endpoint.clone(), end - start);
+            let error = match progress {
+                Some(progress) if !progress.has_connection() => TransportError::not_sent(
+                    "the lookup, the connection or its handshake has not ended in time",
+                ),
+                Some(progress) if progress.transfer().has_response => TransportError::unfinished(),
+                _ => return Err(Kind::TimedOut { endpoint, after }),
+            };
+            let error = error.timed_out(true);
+            return Err(Kind::Transport { endpoint, error });
+        }
+    }
+
+    /// Returns the end of an attempt that makes no further progress.
+    fn end(&self, start: Instant, progress: Option<&Progress>) -> Instant {
+        let moved_at = progress.and_then(|progress| progress.transfer().moved_at);
+        let end = (moved_at.unwrap_or(start) + self.standstill).min(self.deadline);
+        if progress.is_none_or(Progress::has_connection) {
+            return end;
+        }
+        let shares = u32::try_from(self.untried + 1).unwrap_or(u32::MAX);
+        end.min(start + ((self.deadline - start) / shares).max(CONNECT_SHARE_MIN))
+    }
+}
+
+/// The progress of one request. The network transport finds it among the request's extensions.
+#[derive(Clone)]
+pub(crate) struct Progress {
+    /// The request's own future sets this before it hands the request over. A request that is dropped without a
+    /// connection has therefore not been sent, and never will be.
+    connection: CaptureConnection,
+    transfer: Arc<Mutex<Transfer>>,
+}
+
+#[derive(Default)]
+struct Transfer {
+    moved_at: Option<Instant>,
+    has_response: bool,
+}
+
+impl Progress {
+    /// Follows `request`, which must go to the network transport, and only once.
+    pub(crate) fn attach<B>(request: &mut Request<B>) -> Self {
+        let progress = Self {
+            connection: capture_connection(request),
+            transfer: Arc::default(),
+        };
+        request.extensions_mut().insert(progress.clone());
+        progress
+    }
+
+    pub(super) fn record_sent(&self) {
+        self.transfer().moved_at = Some(Instant::now());
+    }
+
+    pub(super) fn record_received(&self) {
+        *self.transfer() = Transfer {
+            moved_at: Some(Instant::now()),
+            has_response: true,
+        };
+    }
+
+    fn has_connection(&self) -> bool {
+        self.connection.connection_metadata().is_some()
+    }
+
+    fn transfer(&self) -> MutexGuard<'_, Transfer> {
+        self.transfer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,24 @@
+// The JavaScript client in the table.
+
+import process from "node:process";
+import { createInterface } from "node:readline";
+import { Client, TranDBError } from "../../client/javascript/dist/index.js";
+
+const [timeout, attemptTimeout, retries] = JSON.parse(process.env.LIMITS);
+const client = new Client(undefined, { timeoutMs: 1000 * timeout, attemptTimeoutMs: 1000 * attemptTimeout, retries });
+
+async function call(key, value) {
+  if (value === null) return { value: (await client.get(key))?.text ?? null };
+  await client.put(key, value);
+  return {};
+}
+
+function describe(error) {
+  if (!(error instanceof TranDBError)) throw error;
+  const certain = error.retryable ? "failed" : "refused";
+  return { error: error.outcome === "not_committed" ? certain : error.outcome, message: error.message };
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  console.log(JSON.stringify(await call(...JSON.parse(line)).catch(describe)));
+}

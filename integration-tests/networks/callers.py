@@ -1,0 +1,76 @@
+"""The clients and the command behind one interface. `docs/internals/drivers.md` describes the protocol."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+BINARIES = HERE.parents[1] / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
+COMMAND = BINARIES / "trandb"
+# The command has no flag for this limit, so all callers get its default.
+ATTEMPT_SECONDS = 4
+# Only a failing test waits this long.
+_PATIENCE_SECONDS = 60
+
+_LIBRARIES: dict[str, list[str | Path]] = {
+    "rust": [BINARIES / "examples/network_caller"],
+    "python": [sys.executable, "-B", HERE / "caller.py"],
+    "asyncio": [sys.executable, "-B", HERE / "caller.py", "--asyncio"],
+    "node": ["node", HERE / "caller.mjs"],
+}
+NAMES = os.environ.get("CALLERS", ",".join([*_LIBRARIES, "command"])).split(",")
+_ERRORS_BY_EXIT_CODE = {4: "refused", 5: "failed", 6: "unknown"}
+
+Call = tuple[str, str | None]
+"""A key, and the value to put. `None` reads the key."""
+
+
+@dataclass(frozen=True)
+class Result:
+    value: str | None = None
+    error: str | None = None
+    message: str = ""
+
+
+def run_calls(
+    name: str, calls: Sequence[Call], variables: Mapping[str, str], timeout: int, retries: int
+) -> list[Result]:
+    """Makes the calls in their order. A library makes all with one client, and the command starts for each."""
+    if name == "command":
+        return [_run_command(call, variables, timeout, retries) for call in calls]
+    environment = {**variables, "PATH": os.environ["PATH"], "LIMITS": json.dumps([timeout, ATTEMPT_SECONDS, retries])}
+    pipe = subprocess.PIPE
+    limited = ["timeout", str(_PATIENCE_SECONDS), *_LIBRARIES[name]]
+    with subprocess.Popen(limited, env=environment, stdin=pipe, stdout=pipe, text=True) as process:
+        assert process.stdin and process.stdout
+        results = []
+        try:
+            for call in calls:
+                print(json.dumps(call), file=process.stdin, flush=True)
+                line = process.stdout.readline()
+                assert line, "the caller has crashed or hung"
+                results.append(Result(**json.loads(line)))
+        finally:
+            # The runtimes of Node and Rust would wait for a lookup that hangs.
+            process.terminate()
+        return results
+
+
+def _run_command(call: Call, variables: Mapping[str, str], timeout: int, retries: int) -> Result:
+    key, value = call
+    arguments = ["get" if value is None else "put", key, f"--timeout={timeout}s", f"--retries={retries}"]
+    done = subprocess.run(
+        [COMMAND, *arguments],
+        env=variables,
+        input=value or "",
+        capture_output=True,
+        text=True,
+        timeout=_PATIENCE_SECONDS,
+    )
+    if done.returncode == 0:
+        return Result(value=done.stdout if value is None else None)
+    return Result(error=_ERRORS_BY_EXIT_CODE.get(done.returncode, f"exit code {done.returncode}"), message=done.stderr)

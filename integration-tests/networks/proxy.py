@@ -1,0 +1,160 @@
+"""A proxy that can be slow, silent or cut, and addresses at which nothing responds."""
+
+import json
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler
+
+# 5 Mbit/s.
+SLOW_BYTES_PER_SECOND = 625_000
+_PIECE_BYTES = 16_384
+
+
+class Exchange(BaseHTTPRequestHandler):
+    """One connection with one request. A fault decides what becomes of the request."""
+
+    server: "Proxy"  # type: ignore[assignment]
+
+    def do_GET(self) -> None:
+        self.server.next_fault()(self)
+
+    do_PUT = do_POST = do_GET
+
+    def forward(self, *, is_slow: bool = False, has_length: bool = True) -> tuple[bytes, bytes]:
+        """Passes the request to the server. Returns the head and the body of the response."""
+        size = int(self.headers.get("content-length", 0))
+        request = b"".join(map(self.rfile.read, _pace(size))) if is_slow else self.rfile.read(size)
+        if len(request) < size:
+            raise ConnectionError("the client has given up")
+        with closing(HTTPConnection(self.server.upstream)) as upstream:
+            upstream.request(self.command, self.path, request, dict(self.headers))
+            response = upstream.getresponse()
+            body = response.read()
+        framing = ("connection", "content-length", "transfer-encoding")
+        headers = {name: value for name, value in response.getheaders() if name.lower() not in framing}
+        return _encode_head(response.status, headers, len(body) if has_length else None), body
+
+    def wait_for_close(self) -> None:
+        self.rfile.read()
+
+
+Fault = Callable[[Exchange], object]
+
+
+def healthy(exchange: Exchange) -> None:
+    exchange.wfile.write(b"".join(exchange.forward()))
+
+
+def silent(exchange: Exchange) -> None:
+    exchange.wait_for_close()
+
+
+def slow(exchange: Exchange) -> None:
+    head, body = exchange.forward(is_slow=True)
+    exchange.wfile.write(head)
+    rest = memoryview(body)
+    for size in _pace(len(body)):
+        exchange.wfile.write(rest[:size])
+        rest = rest[size:]
+
+
+def cut(exchange: Exchange) -> None:
+    head, body = exchange.forward()
+    exchange.wfile.write(head + body[: len(body) // 2])
+
+
+def stalled(exchange: Exchange) -> None:
+    cut(exchange)
+    exchange.wait_for_close()
+
+
+def without_length(exchange: Exchange) -> None:
+    exchange.wfile.write(b"".join(exchange.forward(has_length=False)))
+
+
+def cut_without_length(exchange: Exchange) -> None:
+    head, body = exchange.forward(has_length=False)
+    exchange.wfile.write(head + body[: len(body) // 2])
+
+
+def response_lost(exchange: Exchange) -> None:
+    exchange.forward()
+
+
+def shard_unavailable(exchange: Exchange) -> None:
+    """Responds as a node without a majority does."""
+    exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
+    problem = {"status": 503, "title": "Service Unavailable", "code": "shard_unavailable"}
+    body = json.dumps(problem | {"detail": "the shard has no leader", "outcome": "not_committed", "retryable": True})
+    exchange.wfile.write(_encode_head(503, {"content-type": "application/problem+json"}, len(body)) + body.encode())
+
+
+class Proxy:
+    """Applies `faults` to successive requests. The last fault also hits all further requests."""
+
+    def __init__(self, upstream: str, faults: Sequence[Fault], tls: ssl.SSLContext | None = None) -> None:
+        self.upstream, self._faults, self._tls = upstream, list(faults), tls
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        # A large buffer would take a slow upload at once.
+        self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
+        self.port: int = self._listener.getsockname()[1]
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
+        self.connections = 0
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def next_fault(self) -> Fault:
+        return self._faults.pop(0) if len(self._faults) > 1 else self._faults[0]
+
+    def close(self) -> None:
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._listener.close()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                accepted = self._listener.accept()
+                self.connections += 1
+                threading.Thread(target=self._serve, args=accepted, daemon=True).start()
+
+    def _serve(self, plain: socket.socket, address: tuple[str, int]) -> None:
+        # TLS ends without its closing alert, as it does at a cut.
+        with suppress(OSError), self._tls.wrap_socket(plain, server_side=True) if self._tls else plain as connection:
+            Exchange(connection, address, self)  # type: ignore[arg-type]
+
+
+def open_refusing_port(stack: ExitStack) -> int:
+    """The socket is bound, but does not listen."""
+    reservation = stack.enter_context(socket.socket())
+    reservation.bind(("127.0.0.1", 0))
+    return int(reservation.getsockname()[1])
+
+
+def open_deaf_port(stack: ExitStack) -> int:
+    """The kernel accepts connections, but nothing reads them."""
+    return int(stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1])
+
+
+def open_dead_port(stack: ExitStack, host: str = "127.0.0.1", port: int = 0) -> int:
+    """A listener with a full queue ignores further connections, as a machine without power does."""
+    address = stack.enter_context(socket.create_server((host, port), backlog=0)).getsockname()
+    stack.enter_context(socket.create_connection(address))
+    return int(address[1])
+
+
+def _pace(size: int) -> Iterator[int]:
+    """Yields the sizes of the pieces of a body, each when the slow link has carried the earlier ones."""
+    start = time.monotonic()
+    for done in range(0, size, _PIECE_BYTES):
+        time.sleep(max(0, start + done / SLOW_BYTES_PER_SECOND - time.monotonic()))
+        yield min(_PIECE_BYTES, size - done)
+
+
+def _encode_head(status: int, headers: dict[str, str], length: int | None) -> bytes:
+    lines = [f"HTTP/1.1 {status} Proxied", "connection: close", *map(": ".join, headers.items())]
+    lines += [] if length is None else [f"content-length: {length}"]
+    return "\r\n".join([*lines, "", ""]).encode()
