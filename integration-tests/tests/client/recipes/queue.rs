@@ -1,7 +1,10 @@
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    panic::AssertUnwindSafe,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{FutureExt, TryStreamExt};
 use trandb_client::{Client, Error, Transaction};
 use uuid::Uuid;
 
@@ -73,9 +76,10 @@ async fn run_job<F: Future<Output = Result<(), Failure>> + Send>(
             tx.delete(&counter)?;
             handle(tx, job.clone()).await
         });
-        match finish.await {
-            Ok(()) => return Ok(()),
-            Err(error) => eprintln!("attempt {attempt} of job {id} has failed: {error}"),
+        match AssertUnwindSafe(finish.into_future()).catch_unwind().await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => eprintln!("attempt {attempt} of job {id} has failed: {error}"),
+            Err(_) => eprintln!("attempt {attempt} of job {id} has panicked"),
         }
     }
     let tx = client.begin();

@@ -18,11 +18,12 @@ use super::{
     queue::{self, Failure},
 };
 
-/// Takes 200 ms. Fails for a job that is not a number, after a write.
+/// Takes 200 ms. After a write, it panics for the job `worse`, and fails for any other job that is not a number.
 async fn count_job(tx: Transaction, job: Bytes) -> Result<(), Failure> {
     let job = String::from_utf8(job.into())?;
     tx.add(format!("done/{job}"), 1)?;
     sleep(Duration::from_millis(200)).await;
+    assert_ne!(job, "worse");
     job.parse::<u32>()?;
     Ok(())
 }
