@@ -54,7 +54,8 @@ Examples:
 
 /// Read and write the keys of a TranDB database, and administer the database
 #[derive(Debug, Parser)]
-#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP, max_term_width = help::WIDTH_MAX)]
+#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP)]
+#[command(max_term_width = help::WIDTH_MAX)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: Global,

@@ -46,7 +46,8 @@ pub(crate) struct Get {
     #[arg(long, conflicts_with_all = ["json", "output"])]
     raw: bool,
 
-    /// Write the value to this file, or to standard output if it is `-`. An existing file is replaced only after the whole value is written
+    /// Write the value to this file, or to standard output if it is `-`. An existing file is replaced only after the
+    /// whole value is written
     #[arg(long, short, value_name = "FILE", conflicts_with = "json")]
     output: Option<PathBuf>,
 

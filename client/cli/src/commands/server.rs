@@ -65,19 +65,18 @@ async fn is_any_ready(context: &Context, global: &Global) -> Result<bool, Failur
         Ok::<_, Failure>(context.client_of(global, endpoint)?.is_ready().await?)
     });
     let mut probes: FuturesUnordered<_> = probes.collect();
-    let mut results = Vec::new();
+    let mut failures = Vec::new();
     while let Some(result) = probes.next().await {
-        if matches!(result, Ok(true)) {
-            return result;
+        match result {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(failure) => failures.push(failure),
         }
-        results.push(result);
     }
-    // "Not ready" says more than a refusal, and a refusal more than a missing response.
-    let most_telling = results.into_iter().min_by_key(|result| {
-        let failure = result.as_ref().err();
-        failure.map(|failure| failure.exit == Exit::RetryLater)
-    });
-    most_telling.unwrap_or(Ok(false))
+    if failures.len() < global.endpoint.len() {
+        return Ok(false);
+    }
+    Err(Failure::most_telling(failures))
 }
 
 pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Failure> {

@@ -23,9 +23,10 @@ use crate::{
 
 const EXAMPLES: &str = "\
 Examples:
-  trandb token new --name app --read users/ --write users/me/
+  trandb token new --name app --read user/ --write user/me/
+  trandb token new --name app --read 'user#'    tuple keys whose first part is \"user\"
   token=$(trandb token new --name ops --admin --expires 90d --append tokens.jsonl)
-  trandb token new --name prometheus         no keys, only metrics and status";
+  trandb token new --name prometheus            no keys, only metrics and status";
 
 const LIFETIME_MAX: Duration = Duration::from_hours(100 * 366 * 24);
 

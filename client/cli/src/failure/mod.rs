@@ -20,6 +20,9 @@ use trandb_common::ErrorCode;
 pub(crate) use self::copies::{Refusal, is_full, reconnect_hint};
 use crate::io::{escape, json, progress::format_key_count};
 
+/// The text with which rustls refuses the certificate of a server.
+const REFUSED_CERTIFICATE: &str = "invalid peer certificate";
+
 /// The exit code of a failure. Success is 0, and clap exits with 2. `--help` has the table for
 /// users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -232,11 +235,23 @@ impl Failure {
 
     /// Creates the failure of a read whose connection has failed.
     pub(crate) fn from_connection(doing: String, error: &reqwest::Error) -> Self {
+        let cause = causes(error);
+        let exit = match &cause {
+            Some(cause) if cause.contains(REFUSED_CERTIFICATE) => Exit::Refused,
+            _ => Exit::RetryLater,
+        };
         Self {
-            cause: causes(error),
+            cause,
             hint: error.is_connect().then(|| connect_hint(error)),
-            ..Self::new(Exit::RetryLater, doing)
+            ..Self::new(exit, doing)
         }
+    }
+
+    /// Chooses among the failures of several endpoints: a server's answer, else a refusal, else the first failure.
+    pub(crate) fn most_telling(failures: Vec<Self>) -> Self {
+        let rank = |it: &Self| (it.problem.is_none(), it.exit == Exit::RetryLater);
+        let chosen = failures.into_iter().min_by_key(rank);
+        chosen.unwrap_or_else(|| Self::new(Exit::Refused, "there is no endpoint"))
     }
 
     /// Creates the failure of an internal error.
@@ -433,7 +448,7 @@ fn connect_hint(error: &dyn StdError) -> String {
              certificate in --ca-cert",
         ),
         (
-            "invalid peer certificate",
+            REFUSED_CERTIFICATE,
             "--ca-cert must name the server's authority, and the server's --tls-cert must contain any \
              intermediate certificates",
         ),

@@ -130,13 +130,10 @@ fn is_rereadable(file: &Path) -> bool {
 }
 
 fn read(path: Option<&Path>) -> Result<Option<String>, Failure> {
-    let path = path.map(|path| {
-        if is_standard_stream(path) {
-            Path::new(STDIN)
-        } else {
-            path
-        }
-    });
+    let path = match path {
+        Some(path) if is_standard_stream(path) => Some(Path::new(STDIN)),
+        path => path,
+    };
     path.map(text_file::read)
         .transpose()
         .map_err(|error| Failure::new(Exit::Local, error.to_string()))

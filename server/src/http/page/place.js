@@ -10,7 +10,7 @@
 /** @type {(path: string) => string} Returns `path` up to its last `/`, `:` or `#`. */
 export const folderOf = (path) => path.slice(0, Math.max(...["/", ":", "#"].map((end) => path.lastIndexOf(end))) + 1);
 
-/** @type {(key: ?string) => string} Returns the folder that lists `key`. The final `#` of a tuple key ends no folder. */
+/** @type {(key: ?string) => string} Returns the folder that lists `key`. A tuple key's final `#` ends no folder. */
 export const folderOfKey = (key) => folderOf((key ?? "").replace(/#$/, ""));
 
 /**

@@ -68,10 +68,10 @@ fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
     Err(Failure::refused(Refusal::LastCopy, what).with_hint("name another file"))
 }
 
-/// Asks one endpoint after another. If all fail, a server's refusal is reported before a missing response.
+/// Asks one endpoint after another.
 async fn request_any(global: &Global) -> Result<Response, Failure> {
     let credentials = Context::new(global)?.credentials;
-    let mut reported: Option<Failure> = None;
+    let mut failures = Vec::new();
     for (number, endpoint) in (1..).zip(&global.endpoint) {
         let connect_timeout = if number < global.endpoint.len() {
             CONNECT_TIMEOUT.min(global.timeout)
@@ -86,13 +86,10 @@ async fn request_any(global: &Global) -> Result<Response, Failure> {
             .map_err(|error| Failure::internal(&error))?;
         match request(&client, endpoint).await {
             Ok(response) => return Ok(response),
-            Err(failure) => {
-                let refusal = reported.filter(|earlier| earlier.exit != Exit::RetryLater);
-                reported = refusal.or(Some(failure));
-            }
+            Err(failure) => failures.push(failure),
         }
     }
-    Err(reported.expect("there is a default endpoint"))
+    Err(Failure::most_telling(failures))
 }
 
 async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failure> {

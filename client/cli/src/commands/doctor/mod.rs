@@ -32,7 +32,8 @@ use crate::{
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Also pack the findings with each node's metrics, settings and recent log lines into a
-    /// .tar.gz file, without keys, values or secrets. With `-` it goes to standard output, and the findings to standard error
+    /// .tar.gz file, without keys, values or secrets. With `-` it goes to standard output, and the findings to
+    /// standard error
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "trandb-doctor.tar.gz")]
     bundle: Option<PathBuf>,
 

@@ -22,7 +22,7 @@ use crate::{
         cluster::unreached_target,
         patterns::{Search, find_unmatched},
     },
-    failure::{Exit, Failure},
+    failure::Failure,
     options::{credentials::Credentials, global::Global},
 };
 
@@ -77,7 +77,7 @@ impl Survey {
         let credentials = &global.credentials.load()?;
         let mut nodes = Vec::<Node>::new();
         let mut first = None;
-        let mut failure = Failure::new(Exit::Refused, "there is no endpoint");
+        let mut failures = Vec::new();
         let responses = join_all(
             global
                 .endpoint
@@ -92,10 +92,10 @@ impl Survey {
                     first.get_or_insert_with(|| (endpoint, node.cluster.clone()));
                     nodes.push(node);
                 }
-                Err(error) => failure = error,
+                Err(failure) => failures.push(failure),
             }
         }
-        let (endpoint, cluster) = first.ok_or(failure)?;
+        let (endpoint, cluster) = first.ok_or_else(|| Failure::most_telling(failures))?;
 
         let mut remaining: Vec<_> = cluster.members.iter().take(MEMBERS_MAX).collect();
         remaining.retain(|member| nodes.iter().all(|node| node.name != member.name));

@@ -69,8 +69,8 @@ pub(crate) fn block() -> Result<(), Failure> {
         .map_err(|error| Failure::local("cannot listen to signals", &error.into()))
 }
 
-/// Lets the calling thread receive SIGCHLD, which the parent may have blocked. The main thread keeps its mask, which the
-/// command inherits.
+/// Lets the calling thread receive SIGCHLD, which the parent may have blocked. The main thread keeps its mask, which
+/// the command inherits.
 pub(crate) fn unblock_child_exits() {
     // The call fails only for an invalid argument.
     let _ = SigSet::from(Signal::SIGCHLD).thread_unblock();

@@ -32,7 +32,7 @@ use self::files::Saved;
 use crate::{
     failure::{Exit, Failure},
     io::{escape, interrupt::Interrupt, output::Output, progress::Bar},
-    options::{global::Global, times::time_limit},
+    options::{files::no_stream, global::Global, times::time_limit},
 };
 
 pub(crate) const AFTER_HELP: &str = "\
@@ -88,7 +88,7 @@ pub(crate) struct Options {
     system: System,
 
     /// Folder in which an anomaly's history and picture are saved
-    #[arg(long, short, value_name = "FOLDER", default_value = ".")]
+    #[arg(long, short, value_name = "FOLDER", default_value = ".", value_parser = no_stream())]
     output: PathBuf,
 }
 
