@@ -5,7 +5,9 @@ import { createInterface } from "node:readline";
 import { Client, TranDBError } from "../../client/javascript/dist/index.js";
 
 const [timeout, attemptTimeout, retries] = JSON.parse(process.env.LIMITS);
-const client = new Client(undefined, { timeoutMs: 1000 * timeout, attemptTimeoutMs: 1000 * attemptTimeout, retries });
+// This limit also ends the wait for a connection, so a short call keeps the default: 40 % of its timeout.
+const attemptTimeoutMs = Math.min(1000 * attemptTimeout, 400 * timeout);
+const client = new Client(undefined, { timeoutMs: 1000 * timeout, attemptTimeoutMs, retries });
 
 async function call(key, value) {
   if (value === null) return { value: (await client.get(key))?.text ?? null };

@@ -65,7 +65,12 @@ class Trial:
         return self.stack.enter_context(closing(Proxy(upstream, faults or [healthy], tls)))
 
     def run(
-        self, endpoints: Sequence[str], *calls: Call, timeout: int = _TIMEOUT_SECONDS, retries: int = 1, ca: str = ""
+        self,
+        endpoints: Sequence[str],
+        *calls: Call,
+        timeout: int = _TIMEOUT_SECONDS,
+        retries: int = 1,
+        ca: str = "root",
     ) -> list[Result]:
         """Makes `calls` with a new client. `ca` names the certificate to trust."""
         variables = {
@@ -73,6 +78,6 @@ class Trial:
             "TRANDB_TOKEN_FILE": str(self.token_file),
             "LD_PRELOAD": str(self.site.folder / "resolver.so"),
         }
-        if ca:
+        if endpoints[0].startswith("https:"):
             variables["TRANDB_CA_CERT"] = str(self.site.folder / f"{ca}.pem")
         return run_calls(self.caller, calls, variables, timeout, retries)

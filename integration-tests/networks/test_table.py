@@ -68,47 +68,41 @@ class Case:
     options: dict[str, Any] = field(default_factory=dict)
 
 
-def trusting(ca: str) -> dict[str, Any]:
-    return {"ca": ca}
-
-
 TLS = via(has_tls=True)
 BRIEF = {"timeout": 1}
+ONCE = {"retries": 0}
 
 CASES = {
     # Names and addresses.
-    "refusing_endpoints_first": Case("put", [refusing, refusing, refusing, via()], options={"retries": 0}),
+    "refusing_endpoints_first": Case("put", [refusing, refusing, refusing, via()], options=ONCE),
     "dead_endpoint_first": Case("put", [dead, via()]),
-    "dead_endpoints_outlast_the_timeout": Case("put", [dead, dead, dead, via()], options={"timeout": 6}),
-    "dead_address_first": Case("put", [dead_first_address], options={"retries": 0}),
+    "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
     "final_dot": Case("get", [via(host="db.invalid.")]),
-    "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)], options=trusting("root")),
-    "intermediate_authority": Case("get", [TLS], options=trusting("intermediate")),
-    "own_certificate_as_authority": Case("get", [TLS], options=trusting("server")),
-    "wrong_name_first": Case("put", [via(host="other.invalid", has_tls=True), TLS], options=trusting("root")),
+    "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
+    "intermediate_authority": Case("get", [TLS], options={"ca": "intermediate"}),
+    "own_certificate_as_authority": Case("get", [TLS], options={"ca": "server"}),
+    "wrong_name_first": Case("put", [via(host="other.invalid", has_tls=True), TLS]),
     # An attempt ends when it stands still, and a cut body is no value.
-    "slow_download": Case("get", [via(slow)], LARGE, options={"retries": 0}),
-    "slow_upload": Case("put", [via(slow, shard_unavailable)], LARGE, options={"retries": 0}),
+    "slow_download": Case("get", [via(slow)], LARGE, options=ONCE),
+    "slow_upload": Case("put", [via(slow, shard_unavailable)], LARGE, options=ONCE),
     "slow_download_beyond_the_timeout": Case("get", [via(slow)], LARGE, error="failed", options=BRIEF),
     "stalled_body_once": Case("get", [via(stalled, healthy)]),
     "cut_body": Case("get", [via(cut)], error="failed"),
     "cut_body_once": Case("get", [via(cut, healthy)]),
     "cut_body_without_length": Case("get", [via(cut_without_length)], error="failed"),
     "cut_body_without_length_once": Case("get", [via(cut_without_length, healthy)]),
-    "cut_tls_without_length": Case(
-        "get", [via(cut_without_length, has_tls=True)], error="failed", options=trusting("root")
-    ),
+    "cut_tls_without_length": Case("get", [via(cut_without_length, has_tls=True)], error="failed"),
     "whole_body_without_length": Case("get", [via(without_length)]),
     # An error is true.
     "unsent_to_refusing_endpoint": Case("put", [refusing], error="failed"),
     "unsent_to_dead_endpoint": Case("put", [dead], error="failed", options=BRIEF),
-    "unsent_without_handshake": Case("put", [without_handshake], error="failed", options=BRIEF | trusting("root")),
+    "unsent_without_handshake": Case("put", [without_handshake], error="failed", options=BRIEF),
     "unsent_without_address": Case("put", [hung_lookup], error="failed", options=BRIEF),
     "sent_without_response": Case("put", [via(proxy.response_lost), refusing], error="unknown"),
     "telling_answer_to_read": Case("get", [via(shard_unavailable), refusing], error="failed", says="has no leader"),
     "telling_answer_to_write": Case("put", [via(shard_unavailable), refusing], error="failed", says="has no leader"),
-    "renewed_token_file": Case("put", [renewing_token], options={"retries": 0}),
+    "renewed_token_file": Case("put", [renewing_token], options=ONCE),
 }
 
 
@@ -146,6 +140,17 @@ def test_case(with_each_caller: Runner, case: Case) -> None:
             # pytest would take minutes to explain a difference of two large values.
             is_whole = result.value == case.value if is_read else db.get_value(trial.key) == case.value.encode()
             assert is_whole
+
+    with_each_caller(check)
+
+
+def test_dead_endpoints_leave_time_for_the_last(with_each_caller: Runner) -> None:
+    """Two whole timeouts for a connection would use up the call's time. A slow machine may still fail the read."""
+
+    def check(trial: Trial) -> None:
+        last = trial.proxy()
+        trial.run([dead(trial), dead(trial), last.url], (trial.key, None), timeout=4)
+        assert last.connections > 0
 
     with_each_caller(check)
 

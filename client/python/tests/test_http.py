@@ -58,9 +58,10 @@ def connect(request):
     "response",
     [
         HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\nva\r\n3\r\nlue\r\n0\r\n\r\n",
+        HEAD + b"\r\nvalue",
         b"HTTP/1.1 103 Early Hints\r\n\r\n" + WHOLE,
     ],
-    ids=["chunked", "interim"],
+    ids=["chunked", "until the end", "interim"],
 )
 def test_each_framing_is_read(connect, response):
     with scripted([response]) as (url, requests, _):

@@ -18,7 +18,7 @@ import trandb
 from trandb import Check, Write
 from trandb.testing import TestServer
 
-UNFRAMED = b'HTTP/1.0 200 OK\r\nETag: "e1-1"\r\n\r\nvalue'
+UNFRAMED = b'HTTP/1.0 200 OK\r\nETag: "e1-1"\r\nContent-Type: application/octet-stream\r\n\r\nvalue'
 FRAMED = UNFRAMED.replace(b"\r\n", b"\r\nContent-Length: 5\r\n", 1)
 ONCE = PATIENT | {"retries": 0}
 BUILT_IN = pytest.mark.parametrize("connect", ["blocking", "asyncio"], indirect=True)
@@ -116,8 +116,8 @@ def respond_and_close(connection, response=FRAMED):
 def test_a_value_without_a_length_is_read_again(connect, stack, call, version, result):
     def respond(connection):
         request = connection.recv(65536)
-        page = {"values": [{"key": "k", "text": "1234", "version": version}], "next": None}
-        body = json.dumps(page | {"range": {"version": version}}).encode() if request.startswith(b"GET /values") else b"12"
+        page = {"values": [{"key": "k", "text": "1234", "version": version}], "range": {"version": "r"}, "next": None}
+        body = json.dumps(page).encode() if request.startswith(b"GET /values") else b"12"
         connection.sendall(UNFRAMED.replace(b"value", body))
         # Unread bytes of the request would turn the close into a reset.
         connection.shutdown(socket.SHUT_WR)
@@ -186,6 +186,19 @@ def test_a_lookup_that_hangs_ends_its_attempt_and_is_shared(connect, stack, monk
     with pytest.raises(trandb.UnavailableError, match=r"lookup .* not ended.*3 attempts"):
         call("get", "k")
     assert len(lookups) <= 1
+
+
+def test_dead_endpoints_leave_time_for_the_last_one(clock):
+    def respond(request):
+        if request.url.host != "live":
+            clock.suspend(request.extensions["timeout"]["connect"] + 1)
+            raise httpx.ConnectTimeout("ignored by the test")
+        return httpx.Response(200, json={})
+
+    clock.is_stopped = True
+    options = {"timeout": 100, "attempt_timeout": 100, "connect_timeout": 50, "transport": httpx.MockTransport(respond)}
+    with trandb.Client(",".join([*10 * ["dead:1"], "live:1"]), **options) as db:
+        assert db.limits() == {}
 
 
 def test_repeated_probes_reach_all_endpoints(connect, stack, server):

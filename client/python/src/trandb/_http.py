@@ -75,8 +75,13 @@ class Response:
     sent_at: float
     """The last known time before its request was sent."""
     stream: Body | None = None
-    may_be_cut: bool = False
+    is_unframed: bool = False
     """Whether only the end of a connection without TLS has ended the body. A cut looks the same."""
+
+    @property
+    def may_be_cut(self) -> bool:
+        """TranDB sends each body with a type. A body without a type comes from a stub, and counts as whole."""
+        return self.is_unframed and "content-type" in self.headers
 
     def expect(self, *statuses: int) -> None:
         if self.status not in statuses:

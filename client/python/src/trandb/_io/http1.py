@@ -138,8 +138,8 @@ class Pool:
             self._idle[endpoint].append((socket, sent_at))
         else:
             socket.close()
-        may_be_cut = message.is_ended_by_close and not endpoint.is_tls
-        return Response(message.status, message.headers, message.take_body(), sent_at, may_be_cut=may_be_cut)
+        is_unframed = message.is_ended_by_close and not endpoint.is_tls
+        return Response(message.status, message.headers, message.take_body(), sent_at, is_unframed=is_unframed)
 
     def close(self) -> None:
         self._is_closed = True

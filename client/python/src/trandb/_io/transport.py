@@ -40,8 +40,8 @@ class TransportNetwork:
                         scope.deadline = anyio.current_time() + deadline.at - now()
                 finally:
                     await body.close()
-                may_be_cut = _check_end(request, head)
-                return Response(head.status_code, head.headers, bytes(content), sent_at, may_be_cut=may_be_cut)
+                is_unframed = _check_end(request, head)
+                return Response(head.status_code, head.headers, bytes(content), sent_at, is_unframed=is_unframed)
         except _ERRORS as error:
             raise broken(endpoint, error, is_unsent=isinstance(error, _UNSENT)) from error
         raise timed_out(endpoint, deadline.at - sent_at, len(content))
