@@ -9,8 +9,8 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, Committed, Error, InvalidKey, Key, KeyRange, List, Mutation, SessionId, Value,
-    ValueTooLarge,
+    Client, Committed, Error, InvalidKey, Key, KeyRange, List, Mutation, SessionId, Transaction,
+    Value, ValueTooLarge,
     request::{parse_key, parse_ttl, parse_value},
 };
 
@@ -76,7 +76,7 @@ impl Client {
 
     /// Returns `expected_count` if the response to a repeat lacks the number.
     async fn delete_at_once(&self, range: KeyRange, expected_count: u64) -> Result<u64, Error> {
-        let tx = self.begin();
+        let tx = Transaction::internal(self);
         tx.delete_range(range)?;
         let committed = tx.commit().await?;
         Ok(*committed.deleted().first().unwrap_or(&expected_count))
@@ -121,7 +121,8 @@ impl IntoFuture for PutMany {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let (tx, ttl) = (self.client.begin(), self.ttl.map(parse_ttl).transpose()?);
+            let tx = Transaction::internal(&self.client);
+            let ttl = self.ttl.map(parse_ttl).transpose()?;
             let put = if self.keeps_ttl {
                 Mutation::put_keeping_ttl
             } else {

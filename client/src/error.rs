@@ -52,7 +52,7 @@ struct Inner {
     transaction: Option<TransactionId>,
     /// The most telling failure of any attempt. It only explains a missing response, and decides nothing.
     other_attempt: Option<String>,
-    /// The key or the prefix that the server has refused, such as `key "a"`.
+    /// The key or the prefix that was refused, such as `key "a"`.
     subject: Option<String>,
     is_unmet_condition: bool,
     /// Whether the call has drawn the id of its write, so that the next call would have another one.
@@ -288,9 +288,14 @@ impl Error {
         let is_forbidden = self.status() == Some(StatusCode::FORBIDDEN);
         let rest = uri.path().strip_prefix("/keys/").filter(|_| is_forbidden);
         match rest.and_then(|rest| path::decode_key(rest.split('/').next()?).ok()) {
-            Some(key) => self.with_subject(Some(format!("key {key:?}"))),
+            Some(key) => self.with_key(&key),
             None => self,
         }
+    }
+
+    /// Adds `key` to the message.
+    pub(crate) fn with_key(self, key: &Key) -> Self {
+        self.with_subject(Some(format!("key {:?}", key.as_str())))
     }
 
     /// Adds the key or the prefix that the server has refused to the message. The server names at most its place.

@@ -25,8 +25,7 @@ use crate::{
 };
 
 /// The reason to refuse a value whose end is not certain.
-pub(crate) const MAY_BE_CUT: &str =
-    "has neither a Content-Length nor chunks, so its value may be cut off: let the proxy send one of them";
+pub(crate) const MAY_BE_CUT: &str = "has no Content-Length, so its value may be cut off";
 
 /// A failed attempt.
 #[derive(Debug)]
@@ -51,7 +50,10 @@ pub(crate) fn parse_get(response: &Response<Bytes>) -> Result<Option<Entry>, Att
         return none_if_key_not_found(response);
     }
     let version = parse_version(response)?;
-    let value = whole_body(response)?;
+    if may_be_cut(response) {
+        return Err(invalid_response(StatusCode::OK, MAY_BE_CUT));
+    }
+    let value = response.body().clone();
     if value.len() > VALUE_BYTES_MAX {
         return Err(invalid_response(
             StatusCode::OK,
@@ -61,12 +63,9 @@ pub(crate) fn parse_get(response: &Response<Bytes>) -> Result<Option<Entry>, Att
     Ok(Some(Entry { value, version }))
 }
 
-/// Returns a body that is a plain value, in which a cut would not show.
-pub(crate) fn whole_body(response: &Response<Bytes>) -> Result<Bytes, AttemptError> {
-    match response.extensions().get() {
-        Some(MayBeCut) => Err(invalid_response(response.status(), MAY_BE_CUT)),
-        None => Ok(response.body().clone()),
-    }
+/// Returns whether the end of the body is not certain. In a plain value a cut would not show.
+pub(crate) fn may_be_cut(response: &Response<Bytes>) -> bool {
+    response.extensions().get::<MayBeCut>().is_some()
 }
 
 /// Reports JSON or CBOR that cannot be decoded as a broken connection, if the body may have been cut off.
@@ -75,13 +74,17 @@ pub(crate) fn blame_cut(
     response: &Response<Bytes>,
     endpoint: &Endpoint,
 ) -> AttemptError {
-    match (failure.kind, response.extensions().get()) {
-        (Kind::InvalidResponse { source: Some(cause), .. }, Some(MayBeCut)) => AttemptError::from(Kind::Transport {
+    let kind = match failure.kind {
+        Kind::InvalidResponse {
+            source: Some(cause),
+            ..
+        } if may_be_cut(response) => Kind::Transport {
             endpoint: endpoint.clone(),
             error: TransportError::maybe_sent(cause),
-        }),
-        (kind, _) => AttemptError { kind, ..failure },
-    }
+        },
+        kind => kind,
+    };
+    AttemptError { kind, ..failure }
 }
 
 /// Returns the entry of `key` from a page that begins at `key`.

@@ -112,9 +112,15 @@ impl Snapshot {
         let target = format!("{}?snapshot={}", path::of_key(&key), self.id);
         let request = read_request(Method::GET, &target)?;
         let read = response::parse_get;
-        match self.client.send(Some(&key), Effect::Read, request, read).await {
+        match self
+            .client
+            .send(Some(&key), Effect::Read, request, read)
+            .await
+        {
             // A batch is JSON, in which a cut shows.
-            Err(error) if error.may_be_cut() => Ok(Box::pin(self.get_many([key])).await?.pop().flatten()),
+            Err(error) if error.may_be_cut() => {
+                Ok(Box::pin(self.get_many([key])).await?.pop().flatten())
+            }
             found => found,
         }
     }

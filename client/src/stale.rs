@@ -107,7 +107,10 @@ impl StaleReader {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Stale<Option<(Entry, Option<Ttl>)>>, Error> {
         let key = parse_key(key)?;
-        match self.read(&path::of_key(&key), response::parse_get_with_ttl).await {
+        match self
+            .read(&path::of_key(&key), response::parse_get_with_ttl)
+            .await
+        {
             // A page is JSON, in which a cut shows.
             Err(error) if error.may_be_cut() => {
                 let page = Box::pin(self.list(key.as_str()).limit(1).values()).await?;

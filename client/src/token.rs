@@ -104,5 +104,5 @@ fn read_text(file: &Path) -> io::Result<String> {
         }
     };
     let units = bytes[2..].as_chunks().0.iter().copied().map(unit);
-    String::from_utf16(&Vec::from_iter(units)).map_err(io::Error::other)
+    String::from_utf16(&units.collect::<Vec<_>>()).map_err(io::Error::other)
 }

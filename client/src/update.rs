@@ -16,7 +16,8 @@ use crate::{
     write::{self, Condition, WriteId},
 };
 
-type Parser<T> = fn(&Response<Bytes>) -> Result<T, AttemptError>;
+/// Turns the new value, if it is known, into the result of an update.
+type Decoder<T> = fn(Option<Bytes>) -> Option<T>;
 
 /// An update of one key. It is sent when it is awaited, and returns the new value.
 ///
@@ -29,7 +30,7 @@ pub struct KeyUpdate<T> {
     key: Result<Key, InvalidKey>,
     action: &'static str,
     operand: Result<Value, ValueTooLarge>,
-    parse: Parser<T>,
+    decode: Decoder<T>,
     ttl: Option<Duration>,
     session: Option<SessionId>,
     id: WriteId,
@@ -65,7 +66,7 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         amount: i64,
     ) -> KeyUpdate<i64> {
-        self.update(key, "add", amount.to_string(), parse_new_integer)
+        self.update(key, "add", amount.to_string(), decode_integer)
     }
 
     /// Sets `key` to `least` unless it has a greater decimal integer, and returns the greater one.
@@ -74,7 +75,7 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         least: i64,
     ) -> KeyUpdate<i64> {
-        self.update(key, "max", least.to_string(), parse_new_integer)
+        self.update(key, "max", least.to_string(), decode_integer)
             .without_id()
     }
 
@@ -85,7 +86,7 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         suffix: impl TryInto<Value, Error: Into<ValueTooLarge>>,
     ) -> KeyUpdate<Option<Bytes>> {
-        self.update(key, "append", suffix, parse_new_value)
+        self.update(key, "append", suffix, Some)
     }
 
     fn update<T>(
@@ -93,14 +94,14 @@ impl Client {
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
         action: &'static str,
         operand: impl TryInto<Value, Error: Into<ValueTooLarge>>,
-        parse: Parser<T>,
+        decode: Decoder<T>,
     ) -> KeyUpdate<T> {
         KeyUpdate {
             client: self.clone(),
             key: key.try_into().map_err(Into::into),
             action,
             operand: operand.try_into().map_err(Into::into),
-            parse,
+            decode,
             ttl: None,
             session: None,
             id: WriteId::New,
@@ -180,6 +181,26 @@ impl SetTtl {
         self.condition = Some(Condition::Version(version));
         self
     }
+
+    pub(crate) async fn send(self) -> Result<bool, Error> {
+        let key = self.key.map_err(invalid_key)?;
+        let method = self.ttl.map_or(Method::DELETE, |_| Method::POST);
+        let request = write::request(
+            method,
+            format!("{}/ttl", path::of_key(&key)),
+            self.condition,
+            self.ttl.map(parse_ttl).transpose()?,
+        );
+        write::send(
+            &self.client,
+            &key,
+            WriteId::new_if(self.is_idempotent),
+            request,
+            Bytes::new(),
+            parse_has_value,
+        )
+        .await
+    }
 }
 
 impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
@@ -201,11 +222,16 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
             );
             let request = write::under_session(request, self.session);
             let body = operand.into_bytes();
-            let result = write::send(&self.client, &key, self.id, request, body, self.parse).await;
+            let read = |response: &Response<Bytes>| parse_updated(response, self.decode);
+            let result = write::send(&self.client, &key, self.id, request, body, read).await;
             if matches!(self.id, WriteId::New) {
                 self.client.acknowledge_full_batch();
             }
-            result
+            let version = match result? {
+                Updated::Whole(result) => return Ok(result),
+                Updated::MayBeCut(version) => version,
+            };
+            Box::pin(read_result(&self.client, &key, version, self.decode)).await
         })
     }
 }
@@ -216,25 +242,7 @@ impl IntoFuture for SetTtl {
 
     fn into_future(self) -> Self::IntoFuture {
         self.client.warn_if_in_function();
-        Box::pin(async move {
-            let key = self.key.map_err(invalid_key)?;
-            let method = self.ttl.map_or(Method::DELETE, |_| Method::POST);
-            let request = write::request(
-                method,
-                format!("{}/ttl", path::of_key(&key)),
-                self.condition,
-                self.ttl.map(parse_ttl).transpose()?,
-            );
-            write::send(
-                &self.client,
-                &key,
-                WriteId::new_if(self.is_idempotent),
-                request,
-                Bytes::new(),
-                parse_has_value,
-            )
-            .await
-        })
+        Box::pin(self.send())
     }
 }
 
@@ -247,16 +255,45 @@ fn parse_has_value(response: &Response<Bytes>) -> Result<bool, AttemptError> {
         || response::none_if_key_not_found::<()>(response)?.is_some())
 }
 
-fn parse_new_value(response: &Response<Bytes>) -> Result<Option<Bytes>, AttemptError> {
+/// The result of a committed update.
+enum Updated<T> {
+    Whole(T),
+    /// A proxy has hidden the end of the value with this version.
+    MayBeCut(Version),
+}
+
+fn parse_updated<T>(
+    response: &Response<Bytes>,
+    decode: Decoder<T>,
+) -> Result<Updated<T>, AttemptError> {
     let value = match response.status() {
-        StatusCode::OK => Some(response::whole_body(response)?),
+        StatusCode::OK => Some(response.body().clone()),
         StatusCode::NO_CONTENT => None,
         _ => return Err(response::to_attempt_error(response)),
     };
-    response::parse_version(response).map(|_| value)
+    let version = response::parse_version(response)?;
+    if response::may_be_cut(response) {
+        return Ok(Updated::MayBeCut(version));
+    }
+    let result = decode(value).map(Updated::Whole);
+    result.ok_or_else(|| response::invalid_response(response.status(), "has no integer"))
 }
 
-fn parse_new_integer(response: &Response<Bytes>) -> Result<i64, AttemptError> {
-    let integer = parse_new_value(response)?.and_then(|value| parse_integer(&value));
-    integer.ok_or_else(|| response::invalid_response(response.status(), "has no integer"))
+/// Reads the result of a committed update, if the key still has `version`. The read's own error would deny the commit.
+async fn read_result<T>(
+    client: &Client,
+    key: &Key,
+    version: Version,
+    decode: Decoder<T>,
+) -> Result<T, Error> {
+    let entry = client.get(key).await.ok().flatten();
+    let value = entry.filter(|entry| entry.version == version);
+    decode(value.map(|entry| entry.value)).ok_or_else(|| {
+        let failure = response::invalid_response(StatusCode::OK, response::MAY_BE_CUT);
+        Error::new(failure.kind, Effect::Write, 1)
+    })
+}
+
+fn decode_integer(value: Option<Bytes>) -> Option<i64> {
+    parse_integer(&value?)
 }

@@ -38,7 +38,9 @@ fn inexact_integers(json: &[u8]) -> Vec<Range<usize>> {
             b'-' | b'0'..=b'9' if !in_text => {
                 let is_of_number = |byte: &&u8| byte.is_ascii_digit() || b"+-.eE".contains(byte);
                 at += json[at..].iter().take_while(is_of_number).count();
-                if at - start >= DIGITS_MIN && str::from_utf8(&json[start..at]).is_ok_and(is_inexact) {
+                if at - start >= DIGITS_MIN
+                    && str::from_utf8(&json[start..at]).is_ok_and(is_inexact)
+                {
                     found.push(start..at);
                 }
             }

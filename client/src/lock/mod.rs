@@ -199,6 +199,7 @@ impl Lock {
             .client
             .set_ttl(&self.key, self.lease.ttl())
             .if_version(version)
+            .send()
             .await
         {
             Ok(true) => {

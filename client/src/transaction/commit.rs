@@ -16,6 +16,7 @@ use trandb_common::{
     wire::transaction::{self as wire, CBOR_CONTENT_TYPE},
 };
 
+use super::subject::name_subject;
 use crate::{
     Check, Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
     effect::Effect,
@@ -200,12 +201,15 @@ impl Client {
 
     /// Like [`commit_ops`](Self::commit_ops), with conditions and ranges.
     /// [`check_failures`](Error::check_failures) lists those that do not hold.
+    ///
+    /// The conditions see the data **before** the writes, unlike those of a [`Transaction`](crate::Transaction).
     pub async fn commit_with(
         &self,
         id: TransactionId,
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
+        self.warn_of_zero_bound(operations, predicates);
         // Never acknowledged: the server would forget the outcome, and run the caller's next copy again.
         self.send_commit(id, operations, predicates).await
     }
@@ -213,6 +217,16 @@ impl Client {
     /// Like [`commit_with`](Self::commit_with), under a new id that is used only by this call. A later commit of this
     /// client lets the server forget the outcome.
     pub async fn commit_under_new_id(
+        &self,
+        operations: &TransactionOps,
+        predicates: &Predicates,
+    ) -> Result<Committed, Error> {
+        self.warn_of_zero_bound(operations, predicates);
+        Box::pin(self.commit_once(operations, predicates)).await
+    }
+
+    /// Like [`commit_under_new_id`](Self::commit_under_new_id), for bounds that the client has computed.
+    pub(super) async fn commit_once(
         &self,
         operations: &TransactionOps,
         predicates: &Predicates,
@@ -290,6 +304,9 @@ impl Client {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
+        if !operations.writes.is_empty() || !predicates.range_deletes.is_empty() {
+            self.warn_if_in_function();
+        }
         let effect = Effect::IdempotentWrite;
         let mut request = self.transaction_request(Some(id), operations, predicates, effect)?;
         request.acknowledged = self.sender.pending_acks.take().into_iter().collect();
@@ -301,6 +318,7 @@ impl Client {
         let home = predicates.home(operations);
         self.send_with_id(id, &home, request, read, read_again)
             .await
+            .map_err(|error| name_subject(error, operations, predicates))
     }
 
     /// Sends a write that carries `id`, and resolves an unknown outcome. `read_again` reads the response after that.
@@ -351,14 +369,15 @@ impl Client {
         let request = post_request(&request, Effect::Read)?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
-        if let Some(first) = predicates.range_reads.first() {
-            return self
-                .sender
+        let sent = if let Some(first) = predicates.range_reads.first() {
+            self.sender
                 .send_for_prefix(&first.range.prefix, Effect::Read, request, read)
-                .await;
-        }
-        self.send(operations.reads.first(), Effect::Read, request, read)
-            .await
+                .await
+        } else {
+            self.send(operations.reads.first(), Effect::Read, request, read)
+                .await
+        };
+        sent.map_err(|error| name_subject(error, operations, predicates))
     }
 
     /// Reads a range or one page of it.

@@ -10,7 +10,7 @@
 //! - `workspace` buffers the `steps`. `folding` turns them into one write for each key, which `submission` commits.
 //! - `commit` sends the request and resolves its outcome if no response arrives.
 //!
-//! Dropping a transaction leaves nothing behind.
+//! Dropping a transaction leaves nothing behind, except a warning if it had writes.
 
 mod commit;
 mod conditions;
@@ -18,6 +18,7 @@ mod folding;
 mod ranges;
 mod run;
 mod steps;
+mod subject;
 mod submission;
 mod updates;
 mod workspace;
@@ -26,6 +27,7 @@ use std::{
     collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread,
 };
 
 use bytes::Bytes;
@@ -34,6 +36,7 @@ use self::workspace::Workspace;
 pub use self::{commit::Committed, run::RunTransaction};
 use crate::{
     Client, Error, InvalidKey, Key, Mutation, Value, ValueTooLarge,
+    mistakes::Mistake,
     request::{parse_key, parse_value},
 };
 
@@ -44,10 +47,26 @@ use crate::{
 /// consistent once the commit succeeds; [`get_many`](Self::get_many) reads a consistent snapshot.
 #[derive(Clone)]
 pub struct Transaction {
-    client: Client,
-    state: Arc<Mutex<State>>,
+    shared: Arc<Shared>,
     /// Whether this handle belongs to the function of [`Client::transaction`], which commits by itself.
     is_managed: bool,
+}
+
+/// What all handles of a transaction share.
+struct Shared {
+    client: Client,
+    state: Mutex<State>,
+    /// Whether the caller has to end the transaction. The client drops its own ones if their call is cancelled.
+    is_manual: bool,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let has_writes = |state: &mut State| !state.workspace.writes.is_empty();
+        if self.is_manual && !thread::panicking() && self.state.get_mut().is_ok_and(has_writes) {
+            self.client.warn_of(Mistake::DroppedWrites);
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -59,10 +78,19 @@ struct State {
 }
 
 impl Transaction {
-    pub(crate) fn new(client: Client) -> Self {
+    /// Begins a transaction that the client itself ends.
+    pub(crate) fn internal(client: &Client) -> Self {
+        Self::new(client, false)
+    }
+
+    fn new(client: &Client, is_manual: bool) -> Self {
+        let shared = Shared {
+            client: client.clone(),
+            state: Mutex::default(),
+            is_manual,
+        };
         Self {
-            client,
-            state: Arc::default(),
+            shared: Arc::new(shared),
             is_managed: false,
         }
     }
@@ -79,7 +107,7 @@ impl Transaction {
         let key = parse_key(key)?;
         let _reading = self.begin_read()?;
         if !self.state()?.workspace.is_known(&key) {
-            let entry = self.client.get(&key).await?;
+            let entry = self.client().get(&key).await?;
             self.state()?.workspace.record_read(key.clone(), entry);
         }
         Ok(self.state()?.workspace.value(&key))
@@ -112,7 +140,7 @@ impl Transaction {
                 .cloned()
                 .collect()
         };
-        let entries = self.client.get_many(&unknown).await?;
+        let entries = self.client().get_many(&unknown).await?;
         let mut state = self.state()?;
         for (key, entry) in unknown.into_iter().zip(entries) {
             state.workspace.record_read(key, entry);
@@ -170,10 +198,11 @@ impl Transaction {
             return Ok(Committed::empty());
         }
         // Boxed, so that the caller's future stays small.
-        Box::pin(submission::submit(&self.client, state.workspace)).await
+        Box::pin(submission::submit(self.client(), state.workspace)).await
     }
 
-    /// Ends the transaction without writing. Dropping all of its handles has the same effect.
+    /// Ends the transaction without writing. Dropping all of its handles has the same effect, but warns of lost
+    /// writes.
     pub fn rollback(self) {
         if let Ok(mut state) = self.state() {
             state.end();
@@ -185,13 +214,21 @@ impl Transaction {
         Ok(Arc::clone(&self.state()?.reading))
     }
 
+    fn client(&self) -> &Client {
+        &self.shared.client
+    }
+
     fn has_other_handles(&self) -> bool {
-        Arc::strong_count(&self.state) > 1
+        Arc::strong_count(&self.shared) > 1
     }
 
     fn state(&self) -> Result<MutexGuard<'_, State>, Error> {
         // Every change under the lock is atomic, so a poisoned state is still valid.
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self
+            .shared
+            .state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if state.ended {
             let what = "the transaction has already ended";
             return Err(Error::configuration(what, None));

@@ -37,7 +37,7 @@ impl Transaction {
     pub async fn get_range(&self, range: KeyRange) -> Result<Vec<(Key, Bytes)>, Error> {
         let _reading = self.begin_read()?;
         let read = RangeRead::new(0, range.clone(), None, false);
-        let page = self.client.read_range(read).await?;
+        let page = self.client().read_range(read).await?;
         Ok(self.state()?.workspace.record_page(&range, page))
     }
 
@@ -87,7 +87,7 @@ impl Transaction {
                 .workspace
                 .page_limit(&rest, count - found.len());
             let read = RangeRead::new(0, rest.clone(), Some(limit), reverse);
-            let mut page = self.client.read_range(read).await?;
+            let mut page = self.client().read_range(read).await?;
             let next = page.next.take().filter(|next| rest.contains(next));
             let mut visible = self.state()?.workspace.record_page(&rest, page);
             if reverse {

@@ -23,7 +23,7 @@ impl Client {
     /// Begins a transaction that the caller [commits](Transaction::commit).
     /// [`transaction`](Self::transaction) commits it automatically, and retries after a conflict.
     pub fn begin(&self) -> Transaction {
-        Transaction::new(self.clone())
+        Transaction::new(self, true)
     }
 
     /// Runs a transaction when the result is awaited. `run` reads and writes through its
@@ -131,13 +131,12 @@ impl<F> RunTransaction<'_, F> {
         let timeout = self.timeout.unwrap_or(sender.timeout);
         let mut delays = self.retries.delays(sender.jitter_seeds.next());
         loop {
-            let transaction = self.client.begin();
-            let done = (self.run)(Transaction {
+            let transaction = Transaction::internal(&self.client);
+            let function = (self.run)(Transaction {
                 is_managed: true,
                 ..transaction.clone()
-            })
-            .await;
-            let value = match done {
+            });
+            let value = match self.client.run_function(function).await {
                 Ok(value) => value,
                 Err(error) => {
                     transaction.rollback();

@@ -18,7 +18,7 @@ pub(super) async fn submit(client: &Client, workspace: Workspace) -> Result<Comm
     let error = match writes {
         Ok(writes) => {
             let (operations, predicates) = to_request(checks, writes);
-            match client.commit_under_new_id(&operations, &predicates).await {
+            match client.commit_once(&operations, &predicates).await {
                 Ok(committed) => return Ok(committed.with_results(folding.results)),
                 Err(error) => error,
             }

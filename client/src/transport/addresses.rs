@@ -9,11 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::{
-    FutureExt as _, StreamExt as _,
-    future::Shared,
-    stream::FuturesUnordered,
-};
+use futures_util::{FutureExt as _, StreamExt as _, future::Shared, stream::FuturesUnordered};
 use tokio::{net::TcpStream, sync::oneshot, time::timeout};
 
 /// The longest head start of an address over the next address.
@@ -159,7 +155,9 @@ mod tests {
         let live = listener.local_addr().unwrap();
 
         let (addresses, mut order) = (Addresses::default(), [silent, live]);
-        let stream = addresses.dial(order.into(), Duration::from_millis(20)).await;
+        let stream = addresses
+            .dial(order.into(), Duration::from_millis(20))
+            .await;
         assert_eq!(stream.unwrap().peer_addr().unwrap(), live);
         addresses.sort(&mut order);
         assert_eq!(order, [live, silent]);

@@ -13,6 +13,7 @@ use hyper_util::{
     client::legacy::connect::{Connected, Connection},
     rt::TokioIo,
 };
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
@@ -20,6 +21,9 @@ use tokio::{
 };
 
 use super::{addresses::Addresses, patience::CONNECT_SHARE_MIN};
+
+/// The silence after which TCP probes a connection.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
 
 /// A connection, with or without TLS.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -50,6 +54,9 @@ impl Connector {
         let time = self.timeout.min(CONNECT_SHARE_MIN);
         let stream = self.addresses.dial(addresses, time).await?;
         stream.set_nodelay(true)?;
+        // Keeps the state of a NAT alive while a write waits for its response.
+        let _ = SockRef::from(&stream)
+            .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_TIME));
         limit_unsent_bytes(&stream);
         #[cfg(feature = "tls")]
         if is_https {
@@ -90,7 +97,7 @@ pub(super) fn plain_host(host: &str) -> &str {
 fn limit_unsent_bytes(stream: &TcpStream) {
     const UNSENT_BYTES_MAX: u32 = 128 * 1024;
     // An emulated kernel may lack the option.
-    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

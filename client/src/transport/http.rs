@@ -80,7 +80,11 @@ impl HttpTransport {
 
     #[cfg_attr(
         not(feature = "tls"),
-        expect(unused_variables, clippy::unnecessary_wraps, reason = "no endpoint uses TLS")
+        expect(
+            unused_variables,
+            clippy::unnecessary_wraps,
+            reason = "no endpoint uses TLS"
+        )
     )]
     pub(crate) fn new(options: &HttpOptions, uses_tls: bool) -> Result<Self, Error> {
         let connector = Connector {

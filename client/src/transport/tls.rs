@@ -79,8 +79,11 @@ pub(super) fn is_certificate_refusal(error: &(dyn StdError + 'static)) -> bool {
     let inner = error.downcast_ref().and_then(io::Error::get_ref);
     matches!(
         inner.and_then(|inner| inner.downcast_ref()),
-        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(
-            BadCertificate | CertificateExpired | CertificateRequired | UnknownCA
-        ))
+        Some(
+            rustls::Error::InvalidCertificate(_)
+                | rustls::Error::AlertReceived(
+                    BadCertificate | CertificateExpired | CertificateRequired | UnknownCA
+                )
+        )
     )
 }

@@ -57,7 +57,9 @@ impl Connection {
         if let Some(token) = &sender.token {
             let sent = token.authorize(&mut request);
             match open(request.clone()).await {
-                Err(failure) if denies_access(&failure.kind) && token.renew(&sent) => token.authorize(&mut request),
+                Err(failure) if denies_access(&failure.kind) && token.renew(&sent) => {
+                    token.authorize(&mut request)
+                }
                 opened => return opened,
             };
         }
@@ -115,7 +117,9 @@ impl Connection {
             let ready = connection.next_with_id().await?;
             Ok((connection, ready))
         };
-        patience.run(endpoint, progress.as_ref(), pin!(opened)).await?
+        patience
+            .run(endpoint, progress.as_ref(), pin!(opened))
+            .await?
     }
 
     /// Reads the first event of an initial watch, which has no id.

@@ -20,7 +20,10 @@ use trandb_common::path;
 
 use self::connection::Connection;
 pub use self::full::{FullWatch, FullWatchEvent};
-use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::read_request};
+use crate::{
+    Change, Client, Error, effect::Effect, error::may_retry, failures::Failures,
+    request::read_request,
+};
 
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -171,22 +174,25 @@ impl Watch {
         let request = read_request(http::Method::GET, &target)?;
         let deadline = Instant::now() + sender.timeout;
         let mut delays = sender.retry.delays(sender.jitter_seeds.next());
-        let mut attempts = 0;
+        let (count, mut attempts, mut failures) = (sender.endpoints.len(), 0, Failures::default());
         loop {
-            let endpoint = sender.endpoints.get(self.endpoint);
+            let index = self.endpoint;
+            let endpoint = sender.endpoints.get(index);
             // The next connection follows a failure in any case.
-            self.endpoint = (self.endpoint + 1) % sender.endpoints.len();
+            self.endpoint = (index + 1) % count;
             attempts += 1;
-            let opened = Connection::open(sender, endpoint, request.clone(), is_initial, deadline);
-            let failure = match opened.await {
+            let untried = count.saturating_sub(attempts as usize);
+            let patience = sender.patience(Effect::Read, deadline).before(untried);
+            let opened = Connection::open(sender, endpoint, request.clone(), is_initial, patience);
+            let mut failure = match opened.await {
                 Ok((connection, ready)) => {
                     self.cursor = Some(ready.id.unwrap_or_default());
                     return Ok((connection, ready.data));
                 }
                 Err(failure) => failure,
             };
-            let has_untried = (attempts as usize) < sender.endpoints.len();
-            let delay = if has_untried {
+            failures.record(&mut failure.kind, Some(index), count);
+            let delay = if untried > 0 {
                 Some(Duration::ZERO)
             } else {
                 delays.next(failure.retry_after)
@@ -198,7 +204,10 @@ impl Watch {
                 {
                     sleep(delay).await;
                 }
-                _ => return Err(Error::new(failure.kind, Effect::Read, attempts)),
+                _ => {
+                    let error = Error::new(failure.kind, Effect::Read, attempts);
+                    return Err(error.with_other_attempt(failures.most_telling()));
+                }
             }
         }
     }

@@ -4,6 +4,7 @@
 //! The integration tests cover the real server.
 
 mod cluster;
+mod cut_bodies;
 mod failover;
 mod leader_routing;
 mod listing;
