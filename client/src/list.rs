@@ -90,15 +90,15 @@ impl List {
     }
 
     /// Starts after this key, which need not have a value. Usually the [`ListPage::next`] of the
-    /// previous page. An empty text is before all keys.
+    /// previous page.
     pub fn after(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
-        self.after = lower_bound(key);
+        self.after = Some(key.try_into().map_err(Into::into));
         self
     }
 
-    /// Selects only this key and greater ones. An empty text is before all keys.
+    /// Selects only this key and greater ones.
     pub fn start(mut self, key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Self {
-        self.start = lower_bound(key);
+        self.start = Some(key.try_into().map_err(Into::into));
         self
     }
 
@@ -359,11 +359,6 @@ impl List {
         let question_mark = if query.is_empty() { "" } else { "?" };
         Ok(format!("{path}{question_mark}{}", query.join("&")))
     }
-}
-
-/// Returns `None` for an empty text, which excludes no key.
-fn lower_bound(key: impl TryInto<Key, Error: Into<InvalidKey>>) -> Option<Result<Key, InvalidKey>> {
-    Some(key.try_into().map_err(Into::into)).filter(|key| *key != Err(InvalidKey::Empty))
 }
 
 impl IntoFuture for List {

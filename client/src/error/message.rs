@@ -12,7 +12,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0.kind)?;
         if let Some(subject) = &self.0.subject {
-            write!(f, " ({subject})")?;
+            write!(f, "; it concerns the {subject}")?;
         }
         if let Some(failure) = &self.0.other_attempt {
             write!(f, "; another attempt got {failure}")?;
