@@ -13,13 +13,13 @@ use crate::{
     clock::Clock,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
-    mistakes::Warned,
     pending_acks::PendingAcks,
     sender::{JitterSeeds, Sender},
     slash_guard::SlashGuard,
     token::{Token, TokenSource},
     transaction_ids::TransactionIds,
     transport::{DynTransport, HttpOptions, HttpTransport},
+    warnings::Warned,
     write_age::UnsettledWrites,
 };
 

@@ -14,9 +14,11 @@ use trandb_common::{
 use crate::{
     Endpoint, TransportError,
     effect::Effect,
-    response::MAY_BE_CUT,
     transport::{BoxError, Stage},
 };
+
+/// The reason to refuse a value whose end is not certain.
+pub(crate) const MAY_BE_CUT: &str = "has no Content-Length, so its value may be cut off";
 
 /// The error of a failed call.
 ///

@@ -137,6 +137,7 @@ mod transaction_status;
 mod transport;
 pub mod tuple;
 mod update;
+mod warnings;
 mod watch;
 mod write;
 mod write_age;

@@ -1,58 +1,17 @@
-//! Warnings of programs that compile and run, but most likely do something other than their author meant.
+//! Finds programs that compile and run, but most likely do something other than their author meant.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU8, Ordering},
-};
+use std::sync::Arc;
 
 use trandb_common::predicate::{Predicates, ValueTest};
 
-use crate::{Client, Mutation, TransactionOps, Update};
+use crate::{Client, Mutation, TransactionOps, Update, warnings::Mistake};
 
 tokio::task_local! {
     /// The identity of the client whose transaction's function is running.
     static IN_FUNCTION_OF: usize;
 }
 
-/// A kind of mistake.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Mistake {
-    ZeroBound,
-    WriteInFunction,
-    DroppedWrites,
-}
-
-impl Mistake {
-    const fn describe(self) -> &'static str {
-        match self {
-            Self::ZeroBound => {
-                "the checks of a commit see the data before its writes, so a bound of 0 lets a subtraction go below 0: \
-                 check for at least the amount that is subtracted"
-            }
-            Self::WriteInFunction => {
-                "a write on the client inside its transaction's function commits at once, and again in each run: write \
-                 through the transaction"
-            }
-            Self::DroppedWrites => {
-                "a transaction with writes was dropped, so nothing was written: end it with `commit` or `rollback`"
-            }
-        }
-    }
-}
-
-/// The kinds of mistakes of which a client has warned, one bit for each kind.
-#[derive(Debug, Default)]
-pub(crate) struct Warned(AtomicU8);
-
 impl Client {
-    /// Warns through `tracing`, unless this client has already warned of that kind.
-    pub(crate) fn warn_of(&self, mistake: Mistake) {
-        let bit = 1 << mistake as u8;
-        if self.sender.warned.0.fetch_or(bit, Ordering::Relaxed) & bit == 0 {
-            tracing::warn!("{}", mistake.describe());
-        }
-    }
-
     /// Runs the function of one of this client's transactions.
     pub(crate) fn run_function<F: Future>(
         &self,
@@ -64,7 +23,7 @@ impl Client {
     /// Warns if a write comes from the function of one of this client's transactions.
     pub(crate) fn warn_if_in_function(&self) {
         if IN_FUNCTION_OF.try_with(|client| *client == self.identity()) == Ok(true) {
-            self.warn_of(Mistake::WriteInFunction);
+            self.sender.warned.warn_of(Mistake::WriteInFunction);
         }
     }
 
@@ -78,7 +37,7 @@ impl Client {
         if predicates.conditions.iter().any(|condition| {
             matches!(condition.test, ValueTest::Between(0, _)) && subtracts_from(&condition.key)
         }) {
-            self.warn_of(Mistake::ZeroBound);
+            self.sender.warned.warn_of(Mistake::ZeroBound);
         }
     }
 
@@ -118,7 +77,7 @@ mod tests {
         let client = builder.transport(Unreachable).build().unwrap();
         let _ = program(&client).await;
         let bits = expected.map_or(0, |mistake| 1 << mistake as u8);
-        assert_eq!(client.sender.warned.0.load(Ordering::Relaxed), bits);
+        assert_eq!(client.sender.warned.bits(), bits);
     }
 
     #[tokio::test]

@@ -19,13 +19,10 @@ use trandb_common::{
 
 use crate::{
     Endpoint, Entry, Key, Limits, RangePage, Stat, TransactionStatus, TransportError, Ttl,
-    error::{Kind, ProblemDetails},
+    error::{Kind, MAY_BE_CUT, ProblemDetails},
     request::TTL,
     transport::MayBeCut,
 };
-
-/// The reason to refuse a value whose end is not certain.
-pub(crate) const MAY_BE_CUT: &str = "has no Content-Length, so its value may be cut off";
 
 /// A failed attempt.
 #[derive(Debug)]

@@ -23,7 +23,6 @@ use crate::{
     failures::Failures,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
-    mistakes::Warned,
     pending_acks::PendingAcks,
     request::read_request,
     response::{self, AttemptError},
@@ -31,6 +30,7 @@ use crate::{
     token::Token,
     transaction_ids::TransactionIds,
     transport::{DynTransport, Patience, Progress},
+    warnings::Warned,
     write_age::{UnsettledWrites, WriteAge},
 };
 

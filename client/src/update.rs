@@ -10,7 +10,7 @@ use trandb_common::{mutation::parse_integer, path};
 use crate::{
     Client, Error, InvalidKey, Key, SessionId, TransactionId, Value, ValueTooLarge, Version,
     effect::Effect,
-    error::Kind,
+    error::{Kind, MAY_BE_CUT},
     request::parse_ttl,
     response::{self, AttemptError},
     write::{self, Condition, WriteId},
@@ -289,7 +289,7 @@ async fn read_result<T>(
     let entry = client.get(key).await.ok().flatten();
     let value = entry.filter(|entry| entry.version == version);
     decode(value.map(|entry| entry.value)).ok_or_else(|| {
-        let failure = response::invalid_response(StatusCode::OK, response::MAY_BE_CUT);
+        let failure = response::invalid_response(StatusCode::OK, MAY_BE_CUT);
         Error::new(failure.kind, Effect::Write, 1)
     })
 }

@@ -36,8 +36,8 @@ use self::workspace::Workspace;
 pub use self::{commit::Committed, run::RunTransaction};
 use crate::{
     Client, Error, InvalidKey, Key, Mutation, Value, ValueTooLarge,
-    mistakes::Mistake,
     request::{parse_key, parse_value},
+    warnings::Mistake,
 };
 
 /// One attempt of a transaction: its reads and buffered writes.
@@ -64,7 +64,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let has_writes = |state: &mut State| !state.workspace.writes.is_empty();
         if self.is_manual && !thread::panicking() && self.state.get_mut().is_ok_and(has_writes) {
-            self.client.warn_of(Mistake::DroppedWrites);
+            self.client.sender.warned.warn_of(Mistake::DroppedWrites);
         }
     }
 }
