@@ -120,17 +120,17 @@ fn server_starts_and_is_examined() {
 fn backup_and_export_bring_keys_back() {
     let script = "
         @start trandb-server --data-dir
-        ready; trandb put users/1 Ada; trandb put old/1 Bob
+        ready; trandb put user/1 Ada; trandb put old/1 Bob
         @line delete --prefix
         @line trandb backup
-        trandb delete users/1
+        trandb delete user/1
         @line trandb restore
         @line trandb export
-        trandb delete users/1
+        trandb delete user/1
         @line trandb import
         kill $!; wait
         @start --backup-every
-        ready; trandb get users/1 | has Ada";
+        ready; trandb get user/1 | has Ada";
     run("operating/durability", &[], script);
 }
 
