@@ -27,7 +27,8 @@ function createRoute(endpoint, pem) {
   const hasTls = url.protocol === "https:";
   const http = hasTls ? process.getBuiltinModule("node:https") : process.getBuiltinModule("node:http");
   const { Buffer } = process.getBuiltinModule("node:buffer");
-  const authority = url.host;
+  // A final dot concerns only the lookup.
+  const authority = url.host.replace(/\.(?=:|$)/, "");
   const host = url.hostname.replace(/^\[|\]$/g, "") + zone;
   const port = Number(url.port || (hasTls ? 443 : 80));
   const connector = new NodeConnector(host, port, hasTls, pem);

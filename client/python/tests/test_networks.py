@@ -324,6 +324,7 @@ def guarded(tmp_path_factory):
     ("call", "subject"),
     [
         (lambda db: db.put("b/é", ""), "key 'b/é'"),
+        (lambda db: db.page("b/é +"), r"prefix 'b/é \+'"),
         (lambda db: db.get_many(["a/1", "b/1"]), "key 'b/1'"),
         (lambda db: db.put_many({"a/1": "", "b/1": "", "a/2": ""}), "key 'b/1'"),
         (lambda db: db.commit(checks=[Check.empty("b/")], writes=[Write.put("a/1", "")]), "prefix 'b/'"),

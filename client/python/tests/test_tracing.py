@@ -35,12 +35,12 @@ async def add_twice(tx):
 async def main():
     async with new_client(trandb.AsyncClient) as db, db.watch("n") as watch, db.lock("lock"):
         await db.transaction(add_twice)
-        print((await watch.next(120)).changes[0].text)
+        print((await watch.next(120)).changes[0].value.decode())
 
 with trace.get_tracer("shop").start_as_current_span("order") as order:
     with new_client(trandb.Client) as db, db.watch("n") as watch, db.lock("lock"):
         db.transaction(lambda tx: tx.add("n"))
-        print(watch.next(120).changes[0].text)
+        print(watch.next(120).changes[0].value.decode())
     asyncio.run(main())
 children = [span for span in spans.get_finished_spans() if span.parent == order.get_span_context()]
 print(sum(span.attributes.get("http.url", "").endswith("/transactions") for span in children))

@@ -215,6 +215,8 @@ def _name_failed_checks(problem: Json) -> str:
 def _find_subject(request: Request, problem: Json) -> str | None:
     if path := re.match("/keys/([^/?]+)", request.target):
         return f"key {unquote(path[1])!r}"
+    if prefix := re.search("[?&]prefix=([^&]+)", request.target):
+        return f"prefix {unquote(prefix[1])!r}"
     if place := re.match(r"(checks|reads|writes)\[(\d+)]", str(problem.get("at"))):
         with suppress(LookupError, ValueError):
             row = json.loads(request.body)[place[1]][int(place[2])]
