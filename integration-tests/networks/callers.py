@@ -62,9 +62,9 @@ def run_calls(
 
 def _run_command(call: Call, variables: Mapping[str, str], timeout: int, retries: int) -> Result:
     key, value = call
-    arguments = ["get" if value is None else "put", key, f"--timeout={timeout}s", f"--retries={retries}"]
+    arguments = ["get", key] if value is None else ["put", key, "--file=-"]
     done = subprocess.run(
-        [COMMAND, *arguments],
+        [COMMAND, *arguments, f"--timeout={timeout}s", f"--retries={retries}"],
         env=variables,
         input=value or "",
         capture_output=True,

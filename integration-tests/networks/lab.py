@@ -38,7 +38,7 @@ class Site:
         self.tls.load_cert_chain(folder / "chain.pem", folder / "server.key")
         self.tls.sni_callback = _refuse_final_dot
         self.token = self._run(COMMAND, "token", "new", "--read", "app-", "--write", "app-", "--append", "tokens")
-        flags = ["--tokens", str(folder / "tokens"), "--allowed-hosts", "db.invalid,two.invalid"]
+        flags = ["--tokens", str(folder / "tokens"), "--allowed-hosts", "db.invalid,two.invalid,dotted.invalid."]
         self.server = stack.enter_context(TestServer(*flags, program=BINARIES / "trandb-server"))
         self.db = self.server.client(token=self.token, timeout=_TIMEOUT_SECONDS)
 

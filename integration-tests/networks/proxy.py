@@ -89,7 +89,7 @@ def response_lost(exchange: Exchange) -> None:
 def shard_unavailable(exchange: Exchange) -> None:
     """Responds as a node without a majority does."""
     exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
-    problem = {"status": 503, "title": "Service Unavailable", "code": "shard_unavailable"}
+    problem = {"type": "about:blank", "status": 503, "title": "Service Unavailable", "code": "shard_unavailable"}
     body = json.dumps(problem | {"detail": "the shard has no leader", "outcome": "not_committed", "retryable": True})
     exchange.wfile.write(_encode_head(503, {"content-type": "application/problem+json"}, len(body)) + body.encode())
 

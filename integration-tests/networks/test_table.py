@@ -79,6 +79,7 @@ CASES = {
     "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
     "final_dot": Case("get", [via(host="db.invalid.")]),
+    "final_dot_in_allowed_hosts": Case("get", [via(host="dotted.invalid")]),
     "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
     "intermediate_authority": Case("get", [TLS], options={"ca": "intermediate"}),
     "own_certificate_as_authority": Case("get", [TLS], options={"ca": "server"}),
