@@ -148,7 +148,7 @@ impl AllowedHosts {
         match self {
             Self::Any => true,
             Self::Only(allowed) => {
-                is_fixed(name) || allowed.iter().any(|known| known.eq_ignore_ascii_case(name))
+                is_fixed(name) || allowed.iter().any(|known| is_same_name(known, name))
             }
         }
     }
@@ -167,6 +167,12 @@ fn host_name(host: &[u8]) -> Option<&str> {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => Some(name),
         _ => Some(host),
     }
+}
+
+/// Returns whether two host names differ at most in case and in a final dot.
+fn is_same_name(first: &str, second: &str) -> bool {
+    let [first, second] = [first, second].map(|name| name.strip_suffix('.').unwrap_or(name));
+    first.eq_ignore_ascii_case(second)
 }
 
 /// Returns whether no web page can rebind this host.
@@ -240,7 +246,7 @@ mod tests {
 
     #[test]
     fn loopback_server_refuses_foreign_hosts() {
-        let filter = on_loopback(&["db.example"]);
+        let filter = on_loopback(&["db.example", "full.example."]);
         for (host, expected) in [
             ("localhost", 200),
             ("LocalHost:8080", 200),
@@ -249,6 +255,8 @@ mod tests {
             ("[::1]:8080", 200),
             ("[::1]", 200),
             ("DB.example:80", 200),
+            ("db.example.:80", 200),
+            ("full.example", 200),
             ("evil.example", 421),
             ("evil.example:8080", 421),
             ("localhost.evil.example", 421),
