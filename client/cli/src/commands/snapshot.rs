@@ -17,9 +17,9 @@ use crate::{
 
 pub(crate) const AFTER_HELP: &str = "\
 Example:
-  snapshot=$(trandb snapshot open acct/ --ttl 5m)
+  snapshot=$(trandb snapshot open account/ --ttl 5m)
   trandb count --snapshot $snapshot
-  trandb get acct/ada --snapshot $snapshot
+  trandb get account/ada --snapshot $snapshot
   trandb snapshot close $snapshot
 
 Exit code 4 of a read means that the snapshot has ended or is lost, or that the keys are outside of it.";
