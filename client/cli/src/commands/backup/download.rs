@@ -22,9 +22,6 @@ use crate::{
 /// The shortest wait for the next bytes. The server waits for elections and for undecided transactions.
 const READ_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
-/// The longest wait for a connection while other endpoints remain.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The longest error response that is read, in bytes.
 const PROBLEM_BYTES_MAX: u64 = 64 * 1024;
 
@@ -68,22 +65,25 @@ fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
     Err(Failure::refused(Refusal::LastCopy, what).with_hint("name another file"))
 }
 
-/// Asks one endpoint after another.
+/// Asks one endpoint after another. While others remain, a probe skips a silent endpoint without the long wait.
 async fn request_any(global: &Global) -> Result<Response, Failure> {
-    let credentials = Context::new(global)?.credentials;
+    let context = Context::new(global)?;
+    let client = context
+        .credentials
+        .http_client(global.endpoint.iter().any(Endpoint::is_https))
+        .connect_timeout(global.timeout)
+        .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
+        .build()
+        .map_err(|error| Failure::internal(&error))?;
     let mut failures = Vec::new();
     for (number, endpoint) in (1..).zip(&global.endpoint) {
-        let connect_timeout = if number < global.endpoint.len() {
-            CONNECT_TIMEOUT.min(global.timeout)
-        } else {
-            global.timeout
-        };
-        let client = credentials
-            .http_client(endpoint.is_https())
-            .connect_timeout(connect_timeout)
-            .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
-            .build()
-            .map_err(|error| Failure::internal(&error))?;
+        if number < global.endpoint.len()
+            && let Err(error) = context.client_of(global, endpoint)?.is_ready().await
+            && error.is_timeout()
+        {
+            failures.push(error.into());
+            continue;
+        }
         match request(&client, endpoint).await {
             Ok(response) => return Ok(response),
             Err(failure) => failures.push(failure),
