@@ -97,6 +97,8 @@ async fn mirror_names_the_flags_that_its_target_needs() {
 
     let untrusted = mirror_to(target, "--to-ca-cert @peer-ca.pem --retries 0");
     servers.spawn(&untrusted, "hint: --to-ca-cert").await;
+    let log = servers.secrets.read("log");
+    assert!(log.contains("trying again"), "{log}");
 }
 
 #[tokio::test]

@@ -144,6 +144,8 @@ impl Error {
         match self {
             // A snapshot was lost, or the changes during a copy were dropped.
             Self::Database(error) if error.code() == Some("cursor_expired") => true,
+            // An unattended copy outlasts even a refused certificate, which the server may renew.
+            Self::Database(error) | Self::Target(error) if error.is_connect() => true,
             Self::Database(error) | Self::Target(error) => {
                 error.is_retryable() || error.outcome() == trandb_client::Outcome::Unknown
             }
