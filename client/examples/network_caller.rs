@@ -18,9 +18,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 fn connect() -> Result<Client, Box<dyn Error>> {
     let [timeout, attempt_timeout, retries] = serde_json::from_str(&env::var("LIMITS")?)?;
+    let [timeout, attempt_timeout] = [timeout, attempt_timeout]
+        .map(u64::from)
+        .map(Duration::from_secs);
     let mut builder = Client::builder()
-        .timeout(Duration::from_secs(u64::from(timeout)))
-        .try_timeout(Duration::from_secs(u64::from(attempt_timeout)))
+        .timeout(timeout)
+        .try_timeout(attempt_timeout.min(timeout * 2 / 5))
         .retries(RetryPolicy::default().max_retries(retries));
     for endpoint in env::var("TRANDB_ENDPOINT")?.split(',') {
         builder = builder.endpoint(endpoint);

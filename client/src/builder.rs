@@ -18,7 +18,7 @@ use crate::{
     slash_guard::SlashGuard,
     token::{Token, TokenSource},
     transaction_ids::TransactionIds,
-    transport::{DynTransport, HttpOptions, HttpTransport},
+    transport::{DynTransport, HttpOptions, HttpTransport, Standstill},
     warnings::Warned,
     write_age::UnsettledWrites,
 };
@@ -49,7 +49,7 @@ pub struct ClientBuilder {
     transport: Option<Box<dyn DynTransport>>,
     http: HttpOptions,
     timeout: Duration,
-    try_timeout: Duration,
+    try_timeout: Option<Duration>,
     retry: RetryPolicy,
     jitter_seed: Option<u64>,
     prefer_leaders: bool,
@@ -85,7 +85,7 @@ impl ClientBuilder {
                 tls: crate::transport::TlsOptions::default(),
             },
             timeout: Duration::from_secs(10),
-            try_timeout: Duration::from_secs(4),
+            try_timeout: None,
             retry: RetryPolicy::default(),
             jitter_seed: None,
             prefer_leaders: false,
@@ -162,8 +162,11 @@ impl ClientBuilder {
     /// retried on another endpoint. The default is 4 s. A slow transfer goes on until the call's
     /// [`timeout`](Self::timeout). A write without an id may use the whole time of its call, because it cannot be
     /// retried after a timeout.
+    ///
+    /// An attempt leaves time for the endpoints that its call has yet to try. By default, the first attempt then stands
+    /// still for at most 40 % of `timeout`. A later attempt stands still for at most half of the remaining time.
     pub fn try_timeout(mut self, timeout: Duration) -> Self {
-        self.try_timeout = timeout.min(TIMEOUT_MAX);
+        self.try_timeout = Some(timeout.min(TIMEOUT_MAX));
         self
     }
 
@@ -216,7 +219,7 @@ impl ClientBuilder {
     /// Fails if an endpoint, the token, its file or a certificate is invalid, or if a timeout is zero.
     pub fn build(self) -> Result<Client, Error> {
         if self.timeout.is_zero()
-            || self.try_timeout.is_zero()
+            || self.try_timeout == Some(Duration::ZERO)
             || self.http.connect_timeout.is_zero()
         {
             return Err(Error::configuration("a timeout must not be zero", None));
@@ -250,7 +253,7 @@ impl ClientBuilder {
             endpoints,
             leaders,
             timeout: self.timeout,
-            try_timeout: self.try_timeout,
+            standstill: Standstill::new(self.try_timeout, self.timeout),
             retry: self.retry,
             jitter_seeds: JitterSeeds::new(self.jitter_seed.unwrap_or_else(random_seed)),
             transaction_ids: TransactionIds::new(self.jitter_seed),

@@ -191,7 +191,9 @@ pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
             problem.code == ErrorCode::NotReady.as_str()
                 || problem.code == ErrorCode::ShardUnavailable.as_str()
         }
-        Kind::NotTrandb(status) => is_transient(*status),
+        Kind::NotTrandb(status) => {
+            is_transient(*status) || *status == StatusCode::INTERNAL_SERVER_ERROR
+        }
     }
 }
 

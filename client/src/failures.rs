@@ -2,7 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::Kind;
+use http::StatusCode;
+
+use crate::{
+    effect::Effect,
+    error::{Kind, may_retry},
+};
 
 /// The record of one call.
 #[derive(Debug, Default)]
@@ -11,25 +16,37 @@ pub(crate) struct Failures {
     answer: Option<String>,
     /// The text of the latest refusal of a certificate.
     refusal: Option<String>,
-    /// The indexes of the endpoints at which a certificate was refused.
-    untrusted: BTreeSet<usize>,
+    /// The indexes of the endpoints at which a certificate was refused, or a proxy has answered 500.
+    broken: BTreeSet<usize>,
+    /// Whether the latest failure is a proxy's 500, and another endpoint is not broken.
+    may_bypass_proxy: bool,
 }
 
 impl Failures {
     /// Records a failure at the endpoint `index` of `count` endpoints, or at a leader outside of them.
     ///
-    /// A refused certificate becomes an ordinary failure to connect, until all endpoints have refused.
+    /// A refused certificate becomes an ordinary failure to connect, until all endpoints are broken.
     pub(crate) fn record(&mut self, failure: &mut Kind, index: Option<usize>, count: usize) {
+        self.may_bypass_proxy = false;
         match failure {
             Kind::Problem(..) => self.answer = Some(failure.to_string()),
             Kind::Transport { endpoint, error } if error.is_untrusted => {
-                self.untrusted.extend(index);
-                error.is_untrusted = self.untrusted.len() == count;
+                self.broken.extend(index);
+                error.is_untrusted = self.broken.len() == count;
                 self.refusal = Some(format!("a refusal of a certificate at {endpoint}"))
                     .filter(|_| !error.is_untrusted);
             }
+            Kind::NotTrandb(StatusCode::INTERNAL_SERVER_ERROR) => {
+                self.broken.extend(index);
+                self.may_bypass_proxy = self.broken.len() < count;
+            }
             _ => {}
         }
+    }
+
+    /// Returns whether the call may go on after its `latest` recorded failure.
+    pub(crate) fn may_go_on(&self, effect: Effect, latest: &Kind) -> bool {
+        may_retry(effect, latest) || (self.may_bypass_proxy && effect != Effect::Write)
     }
 
     /// Returns the most telling failure. A dead node at the end must not hide the answer of a live node.

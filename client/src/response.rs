@@ -113,7 +113,7 @@ pub(crate) fn parse_head(response: &Response<Bytes>) -> Result<Option<Stat>, Att
         StatusCode::OK => {}
         // A response to HEAD has no body, but the content type of the corresponding GET.
         StatusCode::NOT_FOUND if is_problem(response.headers()) => return Ok(None),
-        _ => return Err(to_attempt_error(response)),
+        _ => return Err(to_head_error(response)),
     }
     let size = response
         .headers()
@@ -124,6 +124,22 @@ pub(crate) fn parse_head(response: &Response<Bytes>) -> Result<Option<Stat>, Att
         version: parse_version(response)?,
         size,
     }))
+}
+
+/// Without a body, the status of TranDB's error must stand for its code.
+fn to_head_error(response: &Response<Bytes>) -> AttemptError {
+    use ErrorCode::{Forbidden, HostNotAllowed, ShardUnavailable, Unauthorized};
+
+    let mut failure = to_attempt_error(response);
+    let mut codes = [Unauthorized, Forbidden, HostNotAllowed, ShardUnavailable].into_iter();
+    if let Kind::NotTrandb(status) = failure.kind
+        && is_problem(response.headers())
+        && let Some(code) = codes.find(|code| status == code.status())
+    {
+        let problem = Problem::new(code, "a response to HEAD has no details");
+        failure.kind = Kind::Problem(problem.into(), Box::default());
+    }
+    failure
 }
 
 /// `PUT /keys/{key}`.

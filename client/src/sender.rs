@@ -19,7 +19,7 @@ use crate::{
     balancer::Balancer,
     clock::{Clock, run_while},
     effect::Effect,
-    error::{Kind, is_endpoint_failure, may_retry},
+    error::{Kind, is_endpoint_failure},
     failures::Failures,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
@@ -29,7 +29,7 @@ use crate::{
     slash_guard::SlashGuard,
     token::Token,
     transaction_ids::TransactionIds,
-    transport::{DynTransport, Patience, Progress},
+    transport::{DynTransport, Patience, Progress, Standstill},
     warnings::Warned,
     write_age::{UnsettledWrites, WriteAge},
 };
@@ -44,7 +44,7 @@ pub(crate) struct Sender {
     /// `None` unless requests are sent to the leaders of their shards.
     pub(crate) leaders: Option<LeaderCache>,
     pub(crate) timeout: Duration,
-    pub(crate) try_timeout: Duration,
+    pub(crate) standstill: Standstill,
     pub(crate) retry: RetryPolicy,
     pub(crate) jitter_seeds: JitterSeeds,
     pub(crate) transaction_ids: TransactionIds,
@@ -114,7 +114,7 @@ impl Sender {
             return;
         };
         let current = self.endpoints.current();
-        let deadline = Instant::now() + self.try_timeout;
+        let deadline = Instant::now() + self.standstill.max;
         let endpoint = self.endpoints.get(current);
         let response = self.attempt(endpoint, request, Patience::until(deadline));
         match response
@@ -170,7 +170,7 @@ impl Sender {
             let start = self.clock.now();
             let deadline = || age.map_or(deadline, |age| age.deadline(start).min(deadline));
             let patience = self.patience(effect, deadline());
-            let patience = patience.before(untried + usize::from(leader.is_some()));
+            let patience = patience.of_attempt(attempts, untried + usize::from(leader.is_some()));
             let response = self.attempt(at, request.clone(), patience);
             let read = |mut response: Response<Bytes>| {
                 if open.is_some() || start.age() >= PROXY_TIMEOUT_MIN {
@@ -200,7 +200,7 @@ impl Sender {
             } else if elsewhere {
                 endpoint = self.endpoints.fail_over(endpoint);
             }
-            if !may_retry(effect, &failure.kind) {
+            if !failures.may_go_on(effect, &failure.kind) {
                 break failure.kind;
             }
             let delay = if from_leader.is_some() {
@@ -252,7 +252,8 @@ impl Sender {
         loop {
             (untried, attempts) = (untried - 1, attempts + 1);
             let endpoint = self.endpoints.get(index);
-            let response = self.attempt(endpoint, request.clone(), patience.before(untried));
+            let patience = patience.of_attempt(attempts, untried);
+            let response = self.attempt(endpoint, request.clone(), patience);
             let mut failure = match response.await.and_then(|response| read(&response)) {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure.kind,
@@ -273,7 +274,7 @@ impl Sender {
         match effect {
             // Ending a write early gains nothing, because it cannot be retried.
             Effect::Write => Patience::until(deadline),
-            Effect::Read | Effect::IdempotentWrite => Patience::new(deadline, self.try_timeout),
+            Effect::Read | Effect::IdempotentWrite => Patience::new(deadline, self.standstill),
         }
     }
 

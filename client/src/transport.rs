@@ -25,7 +25,7 @@ pub(crate) use self::tls::TlsOptions;
 pub use self::{http::HttpTransport, tower::TowerTransport};
 pub(crate) use self::{
     http::{HttpOptions, MayBeCut},
-    patience::{Patience, Progress},
+    patience::{Patience, Progress, Standstill},
 };
 use crate::Endpoint;
 

@@ -13,6 +13,9 @@ use crate::{
 /// The longest time for which a finished command waits for its acknowledgements.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The longest standstill of an attempt while a lock is held. The lock expires, however long `--timeout` is.
+const HOLDER_TRY_TIMEOUT_MAX: Duration = Duration::from_secs(4);
+
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) credentials: Credentials,
@@ -23,9 +26,13 @@ pub(crate) struct Context {
 impl Context {
     /// Creates the context without connecting. Must be called within the runtime.
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
+        Self::with_try_timeout(global, global.try_timeout())
+    }
+
+    fn with_try_timeout(global: &Global, try_timeout: Duration) -> Result<Self, Failure> {
         let credentials = global.credentials.load()?;
         Ok(Self {
-            client: build_client(global, &credentials, global.retries)?,
+            client: build_client(global, &credentials, global.retries, try_timeout)?,
             credentials,
             json: global.json,
         })
@@ -33,7 +40,7 @@ impl Context {
 
     /// Returns a client that tries each endpoint only once, for a request that is not worth a wait.
     pub(crate) fn client_without_retries(&self, global: &Global) -> Result<Client, Failure> {
-        build_client(global, &self.credentials, 0)
+        build_client(global, &self.credentials, 0, global.try_timeout())
     }
 
     /// Returns a client of one endpoint, without retries.
@@ -53,9 +60,13 @@ fn build_client(
     global: &Global,
     credentials: &Credentials,
     retries: u32,
+    try_timeout: Duration,
 ) -> Result<Client, Failure> {
     let retries = RetryPolicy::default().max_retries(retries);
-    let mut builder = Client::builder().timeout(global.timeout).retries(retries);
+    let mut builder = Client::builder()
+        .timeout(global.timeout)
+        .try_timeout(try_timeout)
+        .retries(retries);
     for endpoint in &global.endpoint {
         builder = builder.endpoint(endpoint.to_string());
     }
@@ -75,10 +86,19 @@ impl<'a> LazyContext<'a> {
     }
 
     pub(crate) fn get(&self) -> Result<&Context, Failure> {
+        self.get_with(self.global.try_timeout())
+    }
+
+    /// Like [`get`](Self::get), for a command that must renew a lock in time. It must be the first use.
+    pub(crate) fn get_for_holder(&self) -> Result<&Context, Failure> {
+        self.get_with(self.global.try_timeout().min(HOLDER_TRY_TIMEOUT_MAX))
+    }
+
+    fn get_with(&self, try_timeout: Duration) -> Result<&Context, Failure> {
         if let Some(context) = self.context.get() {
             return Ok(context);
         }
-        let context = Context::new(self.global)?;
+        let context = Context::with_try_timeout(self.global, try_timeout)?;
         Ok(self.context.get_or_init(|| context))
     }
 

@@ -95,7 +95,7 @@ pub(super) fn plain_host(host: &str) -> &str {
 /// The kernel would otherwise accept megabytes at once, and a slow upload would look like a silent server.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn limit_unsent_bytes(stream: &TcpStream) {
-    const UNSENT_BYTES_MAX: u32 = 128 * 1024;
+    const UNSENT_BYTES_MAX: u32 = 32 * 1024;
     // An emulated kernel may lack the option.
     let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }

@@ -49,7 +49,8 @@ pub struct HttpTransport {
     client: legacy::Client<Connector, Upload>,
 }
 
-/// Marks a response whose body only the end of the connection has ended. Without TLS, a cut looks the same.
+/// Marks a response whose body only the end of the connection has ended. A cut looks the same, even with TLS: a
+/// proxy closes in order after its backend has died.
 #[derive(Clone, Copy)]
 pub(crate) struct MayBeCut;
 
@@ -134,9 +135,7 @@ impl Transport for HttpTransport {
     ) -> Result<Response<Bytes>, TransportError> {
         let progress = request.extensions().get::<Progress>().cloned();
         let (mut head, body) = self.start(endpoint, request).await?.into_parts();
-        // rustls reports an end without the closing alert as an error.
-        if !endpoint.is_https()
-            && body.size_hint().exact().is_none()
+        if body.size_hint().exact().is_none()
             && !head.headers.get(TRANSFER_ENCODING).is_some_and(is_chunked)
         {
             head.extensions.insert(MayBeCut);

@@ -16,36 +16,64 @@ use tokio::time::{Instant, timeout_at};
 use super::TransportError;
 use crate::{Endpoint, error::Kind};
 
+const TRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(4);
+
 /// Many endpoints must not make the time to connect too short for a distant node.
 pub(super) const CONNECT_SHARE_MIN: Duration = Duration::from_millis(500);
+
+/// The longest times for which the attempts of a client may stand still.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Standstill {
+    /// The limit at the first of several endpoints.
+    pub(crate) first: Duration,
+    pub(crate) max: Duration,
+}
+
+impl Standstill {
+    /// Without a `try_timeout`, a short `timeout` must still leave time for a second endpoint.
+    pub(crate) fn new(try_timeout: Option<Duration>, timeout: Duration) -> Self {
+        let max = try_timeout.unwrap_or(TRY_TIMEOUT_DEFAULT);
+        let first = try_timeout.unwrap_or(max.min(timeout * 2 / 5));
+        Self { first, max }
+    }
+}
 
 /// The time limits of one attempt.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
     deadline: Instant,
-    /// The longest time without progress.
-    standstill: Duration,
+    /// `None` if the attempt waits until the deadline.
+    standstill: Option<Standstill>,
+    is_first: bool,
     /// The number of endpoints that the call has yet to try after this attempt.
     untried: usize,
 }
 
 impl Patience {
-    pub(crate) fn new(deadline: Instant, standstill: Duration) -> Self {
+    pub(crate) fn new(deadline: Instant, standstill: Standstill) -> Self {
         Self {
-            deadline,
-            standstill,
-            untried: 0,
+            standstill: Some(standstill),
+            ..Self::until(deadline)
         }
     }
 
     /// Waits until `deadline`, with or without progress.
     pub(crate) fn until(deadline: Instant) -> Self {
-        Self::new(deadline, deadline.saturating_duration_since(Instant::now()))
+        Self {
+            deadline,
+            standstill: None,
+            is_first: true,
+            untried: 0,
+        }
     }
 
-    /// Limits the time to connect, so that each of `untried` further endpoints gets an equal share.
-    pub(crate) fn before(self, untried: usize) -> Self {
-        Self { untried, ..self }
+    /// Returns the limits of the attempt with this `number`, from 1. They leave time for `untried` further endpoints.
+    pub(crate) fn of_attempt(self, number: u32, untried: usize) -> Self {
+        Self {
+            is_first: number == 1,
+            untried,
+            ..self
+        }
     }
 
     pub(crate) fn has_ended(self) -> bool {
@@ -84,12 +112,20 @@ impl Patience {
     /// Returns the end of an attempt that makes no further progress.
     fn end(&self, start: Instant, progress: Option<&Progress>) -> Instant {
         let moved_at = progress.and_then(|progress| progress.transfer().moved_at);
-        let end = (moved_at.unwrap_or(start) + self.standstill).min(self.deadline);
+        let left = self.deadline - start;
+        let standstill = match self.standstill {
+            None => left,
+            Some(limits) if self.untried == 0 => limits.max,
+            Some(limits) if self.is_first => limits.first,
+            Some(limits) => limits.max.min(left / 2),
+        };
+        let end = (moved_at.unwrap_or(start) + standstill).min(self.deadline);
         if progress.is_none_or(Progress::has_connection) {
             return end;
         }
+        // Each endpoint gets an equal share of the time to connect.
         let shares = u32::try_from(self.untried + 1).unwrap_or(u32::MAX);
-        end.min(start + ((self.deadline - start) / shares).max(CONNECT_SHARE_MIN))
+        end.min(start + (left / shares).max(CONNECT_SHARE_MIN))
     }
 }
 

@@ -11,8 +11,9 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::Progress;
 
-/// hyper buffers up to 16 pieces, and asks for the next piece when the socket has taken an earlier piece.
-const PIECE_BYTES: usize = 16 * 1024;
+/// hyper buffers up to 16 pieces, and asks for the next piece when the socket has taken an earlier piece. Nothing
+/// shows the progress of the last 16 pieces, so they must be small.
+const PIECE_BYTES: usize = 4 * 1024;
 
 /// A body that reports each piece that the connection takes.
 pub(super) struct Upload {

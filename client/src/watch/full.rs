@@ -3,10 +3,7 @@
 use std::fmt;
 
 use tokio::time::sleep;
-use trandb_common::{
-    path,
-    wire::full_watch::{FullEvent, FullTransaction},
-};
+use trandb_common::wire::full_watch::{FullEvent, FullTransaction};
 
 use super::{
     RECONNECT_DELAY, Watch,
@@ -49,7 +46,8 @@ impl Client {
     /// earlier cursor fails with the [code](Error::code) `cursor_expired`. So a copy begins with a full watch, then
     /// opens a [snapshot](Self::snapshot), and watches after [its cursor](crate::Snapshot::cursor).
     pub async fn watch_full(&self, prefix: &str, after: Option<&str>) -> Result<FullWatch, Error> {
-        let mut watch = self.watch_selection(format!("prefix={}&full=true", path::encode(prefix)));
+        let mut watch = self.watch(prefix);
+        watch.selection.push_str("&full=true");
         watch.cursor = after.map(str::to_owned);
         let (connection, ready) = watch.connect().await?;
         let ready: FullEvent = parse_data(&ready.unwrap_or_default()).map_err(failure)?;

@@ -39,6 +39,8 @@ pub struct Watch {
     client: Client,
     /// The query parameter that selects the keys, encoded.
     selection: String,
+    /// The same keys in the words of an error.
+    subject: String,
     cursor: Option<String>,
     /// The index of the endpoint in use.
     endpoint: usize,
@@ -112,19 +114,20 @@ impl Client {
     /// # }
     /// ```
     pub fn watch(&self, prefix: impl Into<String>) -> Watch {
-        self.watch_selection(format!("prefix={}", path::encode(&prefix.into())))
+        self.watch_selection("prefix", &prefix.into())
     }
 
     /// Watches exactly one key, rather than a prefix. Awaiting the result fails with the [code](Error::code)
     /// `invalid_query` if `key` is not a legal key.
     pub fn watch_key(&self, key: impl AsRef<str>) -> Watch {
-        self.watch_selection(format!("key={}", path::encode(key.as_ref())))
+        self.watch_selection("key", key.as_ref())
     }
 
-    fn watch_selection(&self, selection: String) -> Watch {
+    fn watch_selection(&self, parameter: &str, text: &str) -> Watch {
         Watch {
             client: self.clone(),
-            selection,
+            selection: format!("{parameter}={}", path::encode(text)),
+            subject: format!("{parameter} {text:?}"),
             cursor: None,
             endpoint: self.sender.endpoints.pick(),
             is_initial: false,
@@ -182,7 +185,9 @@ impl Watch {
             self.endpoint = (index + 1) % count;
             attempts += 1;
             let untried = count.saturating_sub(attempts as usize);
-            let patience = sender.patience(Effect::Read, deadline).before(untried);
+            let patience = sender
+                .patience(Effect::Read, deadline)
+                .of_attempt(attempts, untried);
             let opened = Connection::open(sender, endpoint, request.clone(), is_initial, patience);
             let mut failure = match opened.await {
                 Ok((connection, ready)) => {
@@ -199,13 +204,15 @@ impl Watch {
             };
             match delay {
                 Some(delay)
-                    if may_retry(Effect::Read, &failure.kind)
+                    if failures.may_go_on(Effect::Read, &failure.kind)
                         && Instant::now() + delay < deadline =>
                 {
                     sleep(delay).await;
                 }
                 _ => {
                     let error = Error::new(failure.kind, Effect::Read, attempts);
+                    let is_forbidden = error.status() == Some(http::StatusCode::FORBIDDEN);
+                    let error = error.with_subject(is_forbidden.then(|| self.subject.clone()));
                     return Err(error.with_other_attempt(failures.most_telling()));
                 }
             }

@@ -118,6 +118,21 @@ async fn stat_detects_missing_key_by_content_type() {
 }
 
 #[tokio::test]
+async fn refusal_without_a_body_or_of_a_watch_names_the_key() {
+    let (_, head) = client(respond(
+        403,
+        &["content-type: application/problem+json"],
+        "",
+    ));
+    let (_, watch) = client(problem(ErrorCode::Forbidden));
+    for error in [head.stat("k").await.err(), watch.watch_key("k").await.err()] {
+        let error = error.expect("a refusal");
+        assert_eq!(error.code(), Some("forbidden"), "{error}");
+        assert!(error.to_string().contains("the key \"k\""), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn put_sends_bytes_and_returns_version() {
     let (script, client) = client(written());
     let made = client.put("k", &b"\0\xff"[..]).await.expect("written");

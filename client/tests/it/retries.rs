@@ -192,6 +192,17 @@ async fn call_ends_at_its_deadline() {
     assert_eq!((took, tries), (ms(2500), 3));
 }
 
+#[tokio::test(start_paused = true)]
+async fn silent_endpoints_leave_time_for_the_last_one() {
+    let script = Script::new([Step::NoResponse, Step::NoResponse, found()]);
+    let client = script.configure(|builder| {
+        let two = builder.endpoint("http://a").endpoint("http://b");
+        two.endpoint("http://c").timeout(ms(3000))
+    });
+    client.get("k").await.expect("the third answer");
+    assert_eq!(script.waits(), [ms(1200), ms(900)]);
+}
+
 /// Recovery waits for unresponsive nodes and for elections.
 #[tokio::test(start_paused = true)]
 async fn recover_is_sent_once_with_long_timeout() {

@@ -81,6 +81,12 @@ async fn backup_command_presents_all_credentials() {
     ));
     let backup = run_cli(server.address(), &borrow(&flags), Stdio::null());
     assert_eq!(backup.code, Some(0), "{backup:?}");
+    let flags = secrets.flags(&format!(
+        "backup - --endpoint https://{} --ca-cert @ca.pem",
+        server.address()
+    ));
+    let refused = run_cli(server.address(), &borrow(&flags), Stdio::null());
+    assert_eq!(refused.code, Some(4), "{refused:?}");
 }
 
 #[tokio::test]

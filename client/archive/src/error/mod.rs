@@ -147,7 +147,14 @@ impl Error {
             // An unattended copy outlasts even a refused certificate, which the server may renew.
             Self::Database(error) | Self::Target(error) if error.is_connect() => true,
             Self::Database(error) | Self::Target(error) => {
-                error.is_retryable() || error.outcome() == trandb_client::Outcome::Unknown
+                // Some proxies answer 500 while their backend is down.
+                let is_proxy_failure = error.problem().is_none()
+                    && error
+                        .status()
+                        .is_some_and(|status| status.is_server_error());
+                is_proxy_failure
+                    || error.is_retryable()
+                    || error.outcome() == trandb_client::Outcome::Unknown
             }
             // The next attempt creates a directory again that was removed.
             Self::Io { source, .. } => {

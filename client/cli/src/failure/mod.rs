@@ -23,6 +23,14 @@ use crate::io::{escape, json, progress::format_key_count};
 /// The text with which rustls refuses the certificate of a server.
 const REFUSED_CERTIFICATE: &str = "invalid peer certificate";
 
+/// The texts with which rustls reports that a server has refused the certificate of the client.
+const REFUSED_CLIENT_CERTIFICATE: [&str; 4] = [
+    "alert: BadCertificate",
+    "alert: CertificateExpired",
+    "alert: CertificateRequired",
+    "alert: UnknownCA",
+];
+
 /// The exit code of a failure. Success is 0, and clap exits with 2. `--help` has the table for
 /// users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -236,13 +244,17 @@ impl Failure {
     /// Creates the failure of a read whose connection has failed.
     pub(crate) fn from_connection(doing: String, error: &reqwest::Error) -> Self {
         let cause = causes(error);
-        let exit = match &cause {
-            Some(cause) if cause.contains(REFUSED_CERTIFICATE) => Exit::Refused,
-            _ => Exit::RetryLater,
+        let says = |text| cause.as_ref().is_some_and(|cause| cause.contains(text));
+        let is_refused =
+            says(REFUSED_CERTIFICATE) || REFUSED_CLIENT_CERTIFICATE.into_iter().any(says);
+        let exit = if is_refused {
+            Exit::Refused
+        } else {
+            Exit::RetryLater
         };
         Self {
             cause,
-            hint: error.is_connect().then(|| connect_hint(error)),
+            hint: (is_refused || error.is_connect()).then(|| connect_hint(error)),
             ..Self::new(exit, doing)
         }
     }
@@ -257,6 +269,12 @@ impl Failure {
     /// Creates the failure of an internal error.
     pub(crate) fn internal(error: &dyn StdError) -> Self {
         Self::new(Exit::OutcomeUnknown, format!("internal error: {error}"))
+    }
+
+    /// Replaces the message, and keeps the codes and the cause.
+    pub(crate) fn with_message(mut self, message: String) -> Self {
+        self.message = message;
+        self
     }
 
     fn with_cause(mut self, cause: String) -> Self {

@@ -1,8 +1,8 @@
 //! The destination of results: standard output, or a file that appears only when it is complete.
 //!
 //! A file is written under a temporary name and renamed at the end, so a failed command leaves the
-//! earlier file. Only its owner can read a new file, and a replaced file keeps its mode. Pipes and
-//! devices are written to directly.
+//! earlier file. Only its owner can read a new file, and a replaced file keeps its mode. Pipes, devices
+//! and open descriptors, such as `/dev/stdout`, are written to directly.
 //!
 //! Invariant: a write is reported as done only after [`Output::finish`].
 //!
@@ -11,7 +11,11 @@
 use std::{
     fs::{self, File, Permissions},
     io::{self, BufWriter, IsTerminal, Write},
-    os::unix::fs::PermissionsExt as _,
+    iter,
+    os::{
+        fd::AsFd as _,
+        unix::fs::{MetadataExt as _, PermissionsExt as _},
+    },
     path::{Path, PathBuf},
 };
 
@@ -20,6 +24,9 @@ use tempfile::NamedTempFile;
 use crate::{failure::Failure, options::files::is_standard_stream};
 
 const BUFFER_BYTES: usize = 64 * 1024;
+
+/// The most symbolic links that the kernel follows in a row.
+const LINKS_MAX: usize = 40;
 
 /// A destination of results. If it is dropped early, buffered bytes still go to standard output,
 /// pipes and devices, but no file appears.
@@ -30,7 +37,7 @@ pub(crate) struct Output {
 
 enum Sink {
     Stdout(io::Stdout),
-    /// A pipe, a device or another special file.
+    /// A pipe, a device, an open descriptor or another special file.
     Special(File),
     /// A temporary file and its final name.
     Beside(NamedTempFile, PathBuf),
@@ -124,6 +131,7 @@ fn open_file(path: &Path) -> io::Result<Sink> {
     let mut builder = tempfile::Builder::new();
     builder.prefix(".trandb-");
     match fs::metadata(path) {
+        Ok(there) if is_descriptor(path) => open_descriptor(path, &there).map(Sink::Special),
         Ok(there) if there.is_file() => {
             // Resolves a symbolic link, so that the link stays.
             let path = fs::canonicalize(path)?;
@@ -144,6 +152,30 @@ fn open_file(path: &Path) -> io::Result<Sink> {
         }
         Err(error) => Err(error),
     }
+}
+
+/// Returns whether `path` leads to an entry of `/dev/fd` or `/proc/PID/fd`.
+fn is_descriptor(path: &Path) -> bool {
+    let follow = |link: &PathBuf| Some(folder_of(link).join(fs::read_link(link).ok()?));
+    iter::successors(Some(path.to_owned()), follow)
+        .take(LINKS_MAX)
+        .filter_map(|link| fs::canonicalize(folder_of(&link)).ok())
+        .any(|folder| {
+            folder == Path::new("/dev/fd") || folder.starts_with("/proc") && folder.ends_with("fd")
+        })
+}
+
+/// Opens the file behind a descriptor without losing its content. A standard stream keeps its position, which the shell
+/// shares. Safe code cannot take up any other descriptor, so its file is opened anew for appending.
+fn open_descriptor(path: &Path, there: &fs::Metadata) -> io::Result<File> {
+    for stream in [io::stdout().as_fd(), io::stderr().as_fd()] {
+        let stream = File::from(stream.try_clone_to_owned()?);
+        let open = stream.metadata()?;
+        if (open.dev(), open.ino()) == (there.dev(), there.ino()) {
+            return Ok(stream);
+        }
+    }
+    File::options().append(true).open(path)
 }
 
 /// Returns cause and remedy if the absent file `path` would appear in the wrong place, or nowhere.

@@ -17,6 +17,7 @@ pub(crate) struct Global {
         long = "endpoint",
         global = true,
         env = "TRANDB_ENDPOINT",
+        hide_env_values = true,
         value_name = "URL",
         value_delimiter = ',',
         default_value = "http://127.0.0.1:8080"
@@ -50,6 +51,11 @@ pub(crate) struct Global {
 }
 
 impl Global {
+    /// Returns the time for which an attempt may stand still: 40 % of `--timeout`.
+    pub(crate) fn try_timeout(&self) -> Duration {
+        self.timeout / 5 * 2
+    }
+
     /// Returns the endpoints as a value of `TRANDB_ENDPOINT`.
     pub(crate) fn endpoint_list(&self) -> String {
         let urls: Vec<_> = self.endpoint.iter().map(Endpoint::to_string).collect();

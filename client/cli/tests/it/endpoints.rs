@@ -1,6 +1,9 @@
 //! Lists of endpoints, and the credentials for them.
 
-use std::fs;
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+};
 
 use trandb_common::{ErrorCode, Problem};
 use wiremock::{
@@ -10,7 +13,7 @@ use wiremock::{
 
 use crate::{
     fake::{Fake, answer_with, no_server},
-    run::{trandb_at, trandb_fed},
+    run::{command_at, trandb_at, trandb_fed},
 };
 
 #[test]
@@ -38,6 +41,26 @@ fn backup_reports_a_refusal_before_a_dead_endpoint() {
     fake.answer_path("/backup", answer_with(&refusal));
     let both = format!("{},{}", fake.url(), no_server());
     trandb_at(&both, &["backup", "-"]).fails_with(4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn continuous_backup_outlasts_the_500_of_a_proxy() {
+    let (proxy, folder) = (
+        MockServer::start().await,
+        tempfile::tempdir().expect("a folder"),
+    );
+    Mock::given(any())
+        .respond_with(ResponseTemplate::new(500))
+        .mount(&proxy)
+        .await;
+    let mut command = command_at(&proxy.uri(), &["backup", "--follow", "copy"]);
+    let mut child = command.current_dir(&folder).spawn().expect("it runs");
+    let said = BufReader::new(child.stderr.take().expect("piped")).lines();
+    let failure = said
+        .map_while(Result::ok)
+        .find(|line| line.contains("from a proxy"));
+    child.kill().and_then(|()| child.wait()).expect("ended");
+    assert!(failure.expect("a failure").contains("trying again"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

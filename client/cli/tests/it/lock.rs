@@ -3,8 +3,27 @@
 use std::{sync::mpsc, thread, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
+use serde_json::json;
+use wiremock::ResponseTemplate;
 
-use crate::{fake::no_server, run::trandb_at};
+use crate::{
+    fake::{Fake, no_server},
+    run::trandb_at,
+};
+
+#[test]
+fn unanswered_acquisition_says_that_nothing_has_run() {
+    let fake = Fake::start();
+    let session = json!({ "session": "0000000000000001000000000000001e", "ttl": 30 });
+    fake.answer_path(
+        "/sessions",
+        ResponseTemplate::new(200).set_body_json(session),
+    );
+    fake.answer("PUT", "l", ResponseTemplate::new(502));
+    fake.fail_aborts();
+    let stderr = trandb_at(&fake.url(), &["lock", "l", "--retries=0", "--", "true"]).fails_with(6);
+    assert!(stderr.contains("nothing has run"), "{stderr}");
+}
 
 #[test]
 fn lock_exits_under_a_parent_that_blocks_sigchld() {

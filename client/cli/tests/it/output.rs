@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io::Read,
+    io::{Read, Write as _},
     os::unix::fs::{PermissionsExt, symlink},
     path::Path,
 };
@@ -75,6 +75,16 @@ fn replacement_keeps_permissions_and_links() {
     assert_eq!(fs::read_to_string(&target).expect("there"), "1");
     let mode = fs::metadata(&target).expect("there").permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
+
+    // The file behind a descriptor is not replaced.
+    let mut log = tempfile::NamedTempFile::new().expect("a file");
+    for name in ["/dev/stdout", "/dev/fd/1"] {
+        let mut command = command_at(&fake.url(), &["get", "a", "--output", name]);
+        command.stdout(log.as_file().try_clone().expect("a handle"));
+        Ran::from(command.output().expect("it runs")).ok();
+        log.write_all(b";").expect("written");
+    }
+    assert_eq!(fs::read_to_string(&log).expect("there"), "1;1;");
 }
 
 #[test]

@@ -41,6 +41,10 @@ fn dry_run_counts_the_keys_of_patterns_and_shards() {
     );
     let keys = [0, 1].map(|shard| shown["shards"][shard]["keys"].as_u64().expect("a number"));
     assert!(matches!(keys, [3, 1] | [1, 3] | [4, 0] | [0, 4]), "{shown}");
+    for (count, is_warned) in [("3", true), ("4", false)] {
+        let ran = trandb_at(&fake.url(), &["cluster", "reshard", count, "--dry-run"]);
+        assert_eq!(ran.stderr.contains("only be doubled"), is_warned, "{count}");
+    }
     assert!(!was_resharded(&fake));
 }
 

@@ -79,6 +79,10 @@ fn the_endpoint_may_come_from_the_environment() {
         .env("TRANDB_ENDPOINT", fake.url())
         .output();
     assert_eq!(output.expect("it runs").stdout, b"1");
+    let help = command(&["--help"])
+        .env("TRANDB_ENDPOINT", "http://u:sesame@127.0.0.1:1")
+        .output();
+    assert!(!Ran::from(help.expect("it runs")).ok().contains("sesame"));
 }
 
 #[test]

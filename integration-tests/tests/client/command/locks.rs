@@ -128,7 +128,9 @@ fn version_of_the_lock_guards_a_transaction() {
     let guarded = r#"printf 'check l %s\nput k 1' $TRANDB_LOCK_VERSION | "$0" txn"#;
     assert_eq!(locked(&shell, &["--ttl=1m"], guarded).code, Some(0));
     let late = format!(r#""$0" delete l; {guarded}"#);
-    assert_eq!(locked(&shell, &["--ttl=1m"], &late).code, Some(3));
+    let late = locked(&shell, &["--ttl=1m"], &late);
+    assert_eq!(late.code, Some(3));
+    assert!(late.stderr.contains("has finished without it"), "{late:?}");
     let unguarded = locked(&shell, &["--ttl=1m"], r#""$0" delete l"#);
     assert_eq!(unguarded.code, Some(10));
 }

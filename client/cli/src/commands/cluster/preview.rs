@@ -43,6 +43,12 @@ impl Preview<'_> {
         if *partitioning != present && !self.sets_patterns() {
             warnings.push("only the doubling of a cluster's single shard can set patterns".into());
         }
+        if !self.is_reachable() {
+            let shards = self.shards;
+            warnings.push(format!(
+                "{shards} cannot be reached: shards can only be doubled, and never merged"
+            ));
+        }
         let text = format!("{distribution}nothing was changed: this is a dry run");
         print(self.context, text, &distribution)?;
         warn(&warnings);
@@ -71,6 +77,15 @@ impl Preview<'_> {
                 "--dry-run tries other patterns, and `trandb list --folders` shows the keys",
             ),
         )
+    }
+
+    /// Returns whether doubling leads to the new number of shards. A doubling keeps the odd factor of a number.
+    fn is_reachable(&self) -> bool {
+        let odd_factor = |count: usize| count.checked_shr(count.trailing_zeros());
+        let present = shard_count(&self.before.report.status);
+        let target = self.before.target_shards.map_or(present, usize::from);
+        let wanted = usize::from(self.shards.get());
+        wanted >= present && odd_factor(wanted) == odd_factor(target)
     }
 
     fn sets_patterns(&self) -> bool {

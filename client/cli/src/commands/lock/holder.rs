@@ -29,7 +29,7 @@ const REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The wait for the notice of a Ctrl-C that has ended a command, but not its children.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The timeout of the check that the key is still held, after the command has succeeded.
+/// The timeout of the check that the key is still held, after the command has ended.
 const LAST_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
@@ -114,7 +114,8 @@ impl Holder<'_> {
 
     async fn acquire(&self, session: &mut Session) -> Result<Leadership, Failure> {
         let election = self.context.client.election(self.name);
-        if let Some(leadership) = election.try_campaign(session, self.value).await? {
+        let acquired = election.try_campaign(session, self.value).await;
+        if let Some(leadership) = acquired.map_err(|error| self.not_acquired(error))? {
             return Ok(leadership);
         }
         let held = format!("{:?} has another holder", self.name);
@@ -127,6 +128,17 @@ impl Holder<'_> {
         let limit = self.terms.wait.unwrap_or(Duration::MAX);
         let acquired = timeout(limit, self.wait_for_key(session)).await;
         Ok(acquired.map_err(|_| Failure::new(Exit::Conflict, held))??)
+    }
+
+    /// Replaces the client's advice for an unknown outcome, since a user cannot repeat this write under its id.
+    fn not_acquired(&self, error: Error) -> Failure {
+        if error.outcome() != Outcome::Unknown {
+            return error.into();
+        }
+        let name = self.name;
+        Failure::from(error)
+            .with_message(format!("the request for {name:?} got no certain answer, and nothing has run"))
+            .with_hint("repeat the command: if this attempt has taken the key, the key expires after --ttl")
     }
 
     /// Outlasts an outage and Ctrl-Z, which may both end the session. A key of the replaced session expires with it.
@@ -199,8 +211,17 @@ impl Holder<'_> {
             result
         };
         if let Some(result) = leadership.hold(work).await {
-            result?;
-            return self.check_still_held(leadership).await;
+            return match result {
+                Ok(()) => self.check_still_held(leadership).await,
+                // The exit code stays that of the failed command.
+                Err(failure) if matches!(failure.exit, Exit::OfCommand(_)) => {
+                    if let Err(loss) = self.check_still_held(leadership).await {
+                        loss.report(self.context.json);
+                    }
+                    Err(failure)
+                }
+                Err(failure) => Err(failure),
+            };
         }
         match &mut running {
             Some(command) if is_ending => command.kill(Scope::All).await,

@@ -125,7 +125,7 @@ pub(crate) async fn elect(
         }
     };
     let holder = Holder {
-        context: context.get()?,
+        context: context.get_for_holder()?,
         name: &options.name,
         value,
         terms: &options.terms,
