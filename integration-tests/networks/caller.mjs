@@ -5,9 +5,10 @@ import { createInterface } from "node:readline";
 import { Client, TranDBError } from "../../client/javascript/dist/index.js";
 
 const [timeout, attemptTimeout, retries] = JSON.parse(process.env.LIMITS);
-// This limit also ends the wait for a connection, so a short call keeps the default: 40 % of its timeout.
 const attemptTimeoutMs = Math.min(1000 * attemptTimeout, 400 * timeout);
 const client = new Client(undefined, { timeoutMs: 1000 * timeout, attemptTimeoutMs, retries });
+// The path of the token file is relative.
+process.chdir("/");
 
 async function call(key, value) {
   if (value === null) return { value: (await client.get(key))?.text ?? null };

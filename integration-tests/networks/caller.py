@@ -17,7 +17,9 @@ def main() -> None:
     loop = asyncio.new_event_loop()
     timeout, attempt_timeout, retries = json.loads(os.environ["LIMITS"])
     kind = trandb.AsyncClient if "--asyncio" in sys.argv else trandb.Client
-    client = kind(timeout=timeout, attempt_timeout=attempt_timeout, retries=retries)
+    client = kind(timeout=timeout, attempt_timeout=min(attempt_timeout, 0.4 * timeout), retries=retries)
+    # The path of the token file is relative.
+    os.chdir("/")
     for key, value in map(json.loads, sys.stdin):
         try:
             if value is None:

@@ -7,11 +7,12 @@ import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 HERE = Path(__file__).resolve().parent
 BINARIES = HERE.parents[1] / os.environ.get("CARGO_TARGET_DIR", "target") / "debug"
 COMMAND = BINARIES / "trandb"
-# The command has no flag for this limit, so all callers get its default.
+# The libraries use this limit, or 40 % of the timeout if that is less. The command always uses 40 %.
 ATTEMPT_SECONDS = 4
 # Only a failing test waits this long.
 _PATIENCE_SECONDS = 60
@@ -36,16 +37,22 @@ class Result:
     message: str = ""
 
 
+class Limits(NamedTuple):
+    timeout: int
+    attempt_timeout: int
+    retries: int
+
+
 def run_calls(
-    name: str, calls: Sequence[Call], variables: Mapping[str, str], timeout: int, retries: int
+    name: str, calls: Sequence[Call], folder: Path, variables: Mapping[str, str], limits: Limits
 ) -> list[Result]:
     """Makes the calls in their order. A library makes all with one client, and the command starts for each."""
     if name == "command":
-        return [_run_command(call, variables, timeout, retries) for call in calls]
-    environment = {**variables, "PATH": os.environ["PATH"], "LIMITS": json.dumps([timeout, ATTEMPT_SECONDS, retries])}
+        return [_run_command(call, folder, variables, limits) for call in calls]
+    environment = {**variables, "PATH": os.environ["PATH"], "LIMITS": json.dumps(limits)}
     pipe = subprocess.PIPE
     limited = ["timeout", str(_PATIENCE_SECONDS), *_LIBRARIES[name]]
-    with subprocess.Popen(limited, env=environment, stdin=pipe, stdout=pipe, text=True) as process:
+    with subprocess.Popen(limited, cwd=folder, env=environment, stdin=pipe, stdout=pipe, text=True) as process:
         assert process.stdin and process.stdout
         results = []
         try:
@@ -60,11 +67,12 @@ def run_calls(
         return results
 
 
-def _run_command(call: Call, variables: Mapping[str, str], timeout: int, retries: int) -> Result:
+def _run_command(call: Call, folder: Path, variables: Mapping[str, str], limits: Limits) -> Result:
     key, value = call
     arguments = ["get", key] if value is None else ["put", key, "--file=-"]
     done = subprocess.run(
-        [COMMAND, *arguments, f"--timeout={timeout}s", f"--retries={retries}"],
+        [COMMAND, *arguments, f"--timeout={limits.timeout}s", f"--retries={limits.retries}"],
+        cwd=folder,
         env=variables,
         input=value or "",
         capture_output=True,

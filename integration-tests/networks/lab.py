@@ -8,7 +8,7 @@ from pathlib import Path
 
 from trandb.testing import TestServer
 
-from callers import BINARIES, COMMAND, HERE, Call, Result, run_calls
+from callers import ATTEMPT_SECONDS, BINARIES, COMMAND, HERE, Call, Limits, Result, run_calls
 from proxy import Fault, Proxy, healthy
 
 # Only a failing test waits this long.
@@ -38,6 +38,7 @@ class Site:
         self.tls.load_cert_chain(folder / "chain.pem", folder / "server.key")
         self.tls.sni_callback = _refuse_final_dot
         self.token = self._run(COMMAND, "token", "new", "--read", "app-", "--write", "app-", "--append", "tokens")
+        self.narrow_token = self._run(COMMAND, "token", "new", "--read", "other-", "--append", "tokens")
         flags = ["--tokens", str(folder / "tokens"), "--allowed-hosts", "db.invalid,two.invalid,dotted.invalid."]
         self.server = stack.enter_context(TestServer(*flags, program=BINARIES / "trandb-server"))
         self.db = self.server.client(token=self.token, timeout=_TIMEOUT_SECONDS)
@@ -69,15 +70,16 @@ class Trial:
         endpoints: Sequence[str],
         *calls: Call,
         timeout: int = _TIMEOUT_SECONDS,
+        attempt_timeout: int = ATTEMPT_SECONDS,
         retries: int = 1,
         ca: str = "root",
     ) -> list[Result]:
         """Makes `calls` with a new client. `ca` names the certificate to trust."""
         variables = {
             "TRANDB_ENDPOINT": ",".join(endpoints),
-            "TRANDB_TOKEN_FILE": str(self.token_file),
+            "TRANDB_TOKEN_FILE": self.token_file.name,
             "LD_PRELOAD": str(self.site.folder / "resolver.so"),
         }
         if endpoints[0].startswith("https:"):
             variables["TRANDB_CA_CERT"] = str(self.site.folder / f"{ca}.pem")
-        return run_calls(self.caller, calls, variables, timeout, retries)
+        return run_calls(self.caller, calls, self.site.folder, variables, Limits(timeout, attempt_timeout, retries))

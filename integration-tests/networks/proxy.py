@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler
 
 # 5 Mbit/s.
 SLOW_BYTES_PER_SECOND = 625_000
+CRAWLING_BYTES_PER_SECOND = 50_000
 _PIECE_BYTES = 16_384
 
 
@@ -25,10 +26,10 @@ class Exchange(BaseHTTPRequestHandler):
 
     do_PUT = do_POST = do_GET
 
-    def forward(self, *, is_slow: bool = False, has_length: bool = True) -> tuple[bytes, bytes]:
+    def forward(self, *, speed: int | None = None, has_length: bool = True) -> tuple[bytes, bytes]:
         """Passes the request to the server. Returns the head and the body of the response."""
         size = int(self.headers.get("content-length", 0))
-        request = b"".join(map(self.rfile.read, _pace(size))) if is_slow else self.rfile.read(size)
+        request = b"".join(map(self.rfile.read, _pace(size, speed))) if speed else self.rfile.read(size)
         if len(request) < size:
             raise ConnectionError("the client has given up")
         with closing(HTTPConnection(self.server.upstream)) as upstream:
@@ -55,12 +56,16 @@ def silent(exchange: Exchange) -> None:
 
 
 def slow(exchange: Exchange) -> None:
-    head, body = exchange.forward(is_slow=True)
+    head, body = exchange.forward(speed=SLOW_BYTES_PER_SECOND)
     exchange.wfile.write(head)
     rest = memoryview(body)
-    for size in _pace(len(body)):
+    for size in _pace(len(body), SLOW_BYTES_PER_SECOND):
         exchange.wfile.write(rest[:size])
         rest = rest[size:]
+
+
+def crawling_upload(exchange: Exchange) -> None:
+    exchange.wfile.write(b"".join(exchange.forward(speed=CRAWLING_BYTES_PER_SECOND)))
 
 
 def cut(exchange: Exchange) -> None:
@@ -82,8 +87,23 @@ def cut_without_length(exchange: Exchange) -> None:
     exchange.wfile.write(head + body[: len(body) // 2])
 
 
+def in_order(fault: Fault) -> Fault:
+    """Ends TLS with its closing alert after `fault`, as a terminator does that has not noticed a cut behind it."""
+
+    def apply(exchange: Exchange) -> None:
+        fault(exchange)
+        exchange.connection.unwrap()
+
+    return apply
+
+
 def response_lost(exchange: Exchange) -> None:
     exchange.forward()
+
+
+def proxy_error(exchange: Exchange) -> None:
+    exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
+    exchange.wfile.write(_encode_head(500, {"content-type": "text/html"}, 0))
 
 
 def shard_unavailable(exchange: Exchange) -> None:
@@ -146,11 +166,11 @@ def open_dead_port(stack: ExitStack, host: str = "127.0.0.1", port: int = 0) -> 
     return int(address[1])
 
 
-def _pace(size: int) -> Iterator[int]:
+def _pace(size: int, bytes_per_second: int) -> Iterator[int]:
     """Yields the sizes of the pieces of a body, each when the slow link has carried the earlier ones."""
     start = time.monotonic()
     for done in range(0, size, _PIECE_BYTES):
-        time.sleep(max(0, start + done / SLOW_BYTES_PER_SECOND - time.monotonic()))
+        time.sleep(max(0, start + done / bytes_per_second - time.monotonic()))
         yield min(_PIECE_BYTES, size - done)
 
 

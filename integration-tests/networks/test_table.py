@@ -11,11 +11,13 @@ import pytest
 import proxy
 from callers import ATTEMPT_SECONDS, NAMES, Result
 from lab import Site, Trial
-from proxy import cut, cut_without_length, healthy, shard_unavailable, silent, slow, stalled, without_length
+from proxy import cut, cut_without_length, healthy, in_order, shard_unavailable, silent, slow, stalled, without_length
 
 SMALL = "the whole value"
 # On the slow link it takes longer than an attempt may stand still.
 LARGE = "0123456789" * ((ATTEMPT_SECONDS + 1) * proxy.SLOW_BYTES_PER_SECOND // 10)
+# It fits into the buffers of a caller, and then travels unseen for longer than `ATTEMPT_SECONDS`.
+MEDIUM = "0123456789" * ((ATTEMPT_SECONDS + 1) * proxy.CRAWLING_BYTES_PER_SECOND // 10)
 
 Endpoint = Callable[[Trial], str]
 
@@ -44,15 +46,19 @@ def dead_first_address(trial: Trial) -> str:
     return f"http://two.invalid:{proxy.open_dead_port(trial.stack, '127.0.0.2', trial.proxy().port)}"
 
 
-def renewing_token(trial: Trial) -> str:
+def renewing_token(trial: Trial, old: str = "expired") -> str:
     """The token file is renewed while the first request is under way."""
 
     def renew(exchange: proxy.Exchange) -> None:
         trial.token_file.write_text(trial.site.token)
         healthy(exchange)
 
-    trial.token_file.write_text("expired")
+    trial.token_file.write_text(old)
     return trial.proxy(renew, healthy).url
+
+
+def widening_token(trial: Trial) -> str:
+    return renewing_token(trial, old=trial.site.narrow_token)
 
 
 @dataclass(frozen=True)
@@ -71,6 +77,10 @@ class Case:
 TLS = via(has_tls=True)
 BRIEF = {"timeout": 1}
 ONCE = {"retries": 0}
+# The command waits for 40 % of this timeout.
+ONE_STANDSTILL: dict[str, Any] = {"timeout": 15}
+# The default of Python, JavaScript and the command for this timeout.
+PATIENT = ONCE | {"timeout": 30, "attempt_timeout": 12}
 
 CASES = {
     # Names and addresses.
@@ -78,6 +88,8 @@ CASES = {
     "dead_endpoint_first": Case("put", [dead, via()]),
     "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
+    "proxy_error_first": Case("get", [via(proxy.proxy_error), via()], options=ONCE),
+    "proxy_error_before_a_write": Case("put", [via(proxy.proxy_error), via()], options=ONCE),
     "final_dot": Case("get", [via(host="db.invalid.")]),
     "final_dot_in_allowed_hosts": Case("get", [via(host="dotted.invalid")]),
     "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
@@ -87,14 +99,13 @@ CASES = {
     # An attempt ends when it stands still, and a cut body is no value.
     "slow_download": Case("get", [via(slow)], LARGE, options=ONCE),
     "slow_upload": Case("put", [via(slow, shard_unavailable)], LARGE, options=ONCE),
+    "crawling_upload": Case("put", [via(proxy.crawling_upload, shard_unavailable)], MEDIUM, options=PATIENT),
     "slow_download_beyond_the_timeout": Case("get", [via(slow)], LARGE, error="failed", options=BRIEF),
-    "stalled_body_once": Case("get", [via(stalled, healthy)]),
-    "cut_body": Case("get", [via(cut)], error="failed"),
+    "stalled_body_once": Case("get", [via(stalled, healthy)], options=ONE_STANDSTILL),
     "cut_body_once": Case("get", [via(cut, healthy)]),
-    "cut_body_without_length": Case("get", [via(cut_without_length)], error="failed"),
     "cut_body_without_length_once": Case("get", [via(cut_without_length, healthy)]),
-    "cut_tls_without_length": Case("get", [via(cut_without_length, has_tls=True)], error="failed"),
     "whole_body_without_length": Case("get", [via(without_length)]),
+    "whole_body_without_length_in_tls": Case("get", [via(in_order(without_length), has_tls=True)]),
     # An error is true.
     "unsent_to_refusing_endpoint": Case("put", [refusing], error="failed"),
     "unsent_to_dead_endpoint": Case("put", [dead], error="failed", options=BRIEF),
@@ -104,7 +115,12 @@ CASES = {
     "telling_answer_to_read": Case("get", [via(shard_unavailable), refusing], error="failed", says="has no leader"),
     "telling_answer_to_write": Case("put", [via(shard_unavailable), refusing], error="failed", says="has no leader"),
     "renewed_token_file": Case("put", [renewing_token], options=ONCE),
+    "widened_token_file": Case("put", [widening_token], options=ONCE),
 }
+for fault in (cut, cut_without_length):
+    CASES[fault.__name__] = Case("get", [via(fault)], error="failed")
+    CASES[f"{fault.__name__}_in_tls"] = Case("get", [via(fault, has_tls=True)], error="failed")
+    CASES[f"{fault.__name__}_behind_tls"] = Case("get", [via(in_order(fault), has_tls=True)], error="failed")
 
 
 @pytest.fixture(scope="module")
@@ -145,12 +161,13 @@ def test_case(with_each_caller: Runner, case: Case) -> None:
     with_each_caller(check)
 
 
-def test_dead_endpoints_leave_time_for_the_last(with_each_caller: Runner) -> None:
-    """Two whole timeouts for a connection would use up the call's time. A slow machine may still fail the read."""
+@pytest.mark.parametrize("bad", [dead, via(silent)], ids=["dead", "silent"])
+def test_bad_endpoints_leave_time_for_the_last(with_each_caller: Runner, bad: Endpoint) -> None:
+    """Three whole attempts would use up the call's time. A slow machine may still fail the read."""
 
     def check(trial: Trial) -> None:
         last = trial.proxy()
-        trial.run([dead(trial), dead(trial), last.url], (trial.key, None), timeout=4)
+        trial.run([bad(trial), bad(trial), bad(trial), last.url], (trial.key, None), timeout=4)
         assert last.connections > 0
 
     with_each_caller(check)
@@ -160,7 +177,8 @@ def test_a_silent_endpoint_is_passed_and_remembered(with_each_caller: Runner) ->
     def check(trial: Trial) -> None:
         trial.site.db.put(trial.key, SMALL)
         first, count = trial.proxy(silent), 1 if trial.caller == "command" else 3
-        assert trial.run([first.url, trial.proxy().url], *count * [(trial.key, None)]) == count * [Result(SMALL)]
+        results = trial.run([first.url, trial.proxy().url], *count * [(trial.key, None)], **ONE_STANDSTILL)
+        assert results == count * [Result(SMALL)]
         assert first.connections == 1
 
     with_each_caller(check)

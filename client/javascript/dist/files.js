@@ -9,3 +9,6 @@ import { InvalidArgumentError } from "./errors.js";
     });
   }
 }
+/** Returns a path that names the same file after `process.chdir`. */ export function toAbsolutePath(path) {
+  return process.getBuiltinModule("node:path").resolve(path);
+}

@@ -76,7 +76,7 @@ export const RECEIPT_HEADER = "trandb-receipt";
       status,
       isOpen: true,
       isTransient,
-      blamesEndpoint: isTransient,
+      blamesEndpoint: isTransient || status === 500,
       retryAfterMs
     };
     return new Failure(`the response ${status} is not from TranDB, but perhaps from a proxy`, details);

@@ -82,7 +82,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       const { authorization } = settings.token;
       const sentAt = moment();
       let outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
-      if (isUnauthorized(outcome) && settings.token.renew(authorization) && !mustEnd()) {
+      if (refusesToken(outcome) && settings.token.renew(authorization) && !mustEnd()) {
         outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
@@ -101,7 +101,7 @@ const RETRY_AFTER_MS_MAX = 5000;
         endpoint,
         failure: outcome
       });
-      // A response that is not from TranDB ends this call, and later calls go elsewhere.
+      // After a response that is not from TranDB, later calls go elsewhere.
       if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
       else if (!isTransient) this.#recordResponse(endpoint);
       if (!isTransient && !blamesEndpoint || signal?.aborted) break;
@@ -139,8 +139,9 @@ const RETRY_AFTER_MS_MAX = 5000;
     };
     const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
     if (probe instanceof Failure) {
-      const { isTransient, blamesEndpoint, code, problem } = probe.details;
-      if (isTransient || blamesEndpoint || code === "proxy_changes_path") return probe;
+      const { isTransient, blamesEndpoint, code, problem, status } = probe.details;
+      // A proxy may answer only the probe with 500.
+      if (isTransient || blamesEndpoint && status !== 500 || code === "proxy_changes_path") return probe;
       if (problem?.code === "route_not_found") this.#probed.add(endpoint);
     }
     return await this.#attempt(call, endpoint, silenceMs, deadline);
@@ -193,8 +194,11 @@ const RETRY_AFTER_MS_MAX = 5000;
     };
   }
 }
-function isUnauthorized(outcome) {
-  return outcome instanceof Failure && outcome.details.problem?.status === 401;
+function refusesToken(outcome) {
+  return outcome instanceof Failure && [
+    401,
+    403
+  ].includes(outcome.details.problem?.status ?? 0);
 }
 /** Rejects only if no response arrives. */ async function interpret(call, pending, endpoint) {
   const response = await pending;

@@ -1,14 +1,15 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { InvalidArgumentError } from "./errors.js";
-import { readTextFile } from "./files.js";
+import { readTextFile, toAbsolutePath } from "./files.js";
 /** The access token of a client. It comes from an option, or from a file that may be renewed. */ export class Token {
   #file;
   #authorization;
   constructor(token, file){
     if (token !== undefined && file !== undefined) throw new InvalidArgumentError("Pass either token or tokenFile.");
-    this.#file = file;
-    if (file !== undefined) this.#authorization = readAuthorization(file);
-    else if (token !== undefined) this.#authorization = toAuthorization(token);
+    if (token !== undefined) this.#authorization = toAuthorization(token);
+    if (file === undefined) return;
+    this.#authorization = readAuthorization(file);
+    this.#file = toAbsolutePath(file);
   }
   /** The value of the header `Authorization`. */ get authorization() {
     return this.#authorization;

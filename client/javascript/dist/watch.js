@@ -106,7 +106,8 @@ export class Watch {
       path,
       isStreamed: true,
       signal,
-      read
+      read,
+      targetOf: ()=>this.#target
     };
     [this.#stream, this.#cursor] = await this.#context.sender.send(call);
     if (signal.aborted) this.#stream.close();

@@ -79,7 +79,7 @@ export class Failure extends Error {
       if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs, header(RECEIPT_HEADER));
     }
     const isTransient = TRANSIENT_STATUSES.includes(status);
-    const details = { status, isOpen: true, isTransient, blamesEndpoint: isTransient, retryAfterMs };
+    const details = { status, isOpen: true, isTransient, blamesEndpoint: isTransient || status === 500, retryAfterMs };
     return new Failure(`the response ${status} is not from TranDB, but perhaps from a proxy`, details);
   }
 

@@ -131,7 +131,7 @@ export class Sender {
       const { authorization } = settings.token;
       const sentAt = moment();
       let outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
-      if (isUnauthorized(outcome) && settings.token.renew(authorization) && !mustEnd()) {
+      if (refusesToken(outcome) && settings.token.renew(authorization) && !mustEnd()) {
         outcome = await this.#attemptAt(call, endpoint, silenceMs, deadline);
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
@@ -142,7 +142,7 @@ export class Sender {
       const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
       isOpen ||= outcome.details.isOpen;
       failed.push({ endpoint, failure: outcome });
-      // A response that is not from TranDB ends this call, and later calls go elsewhere.
+      // After a response that is not from TranDB, later calls go elsewhere.
       if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
       else if (!isTransient) this.#recordResponse(endpoint);
       if ((!isTransient && !blamesEndpoint) || signal?.aborted) break;
@@ -182,8 +182,9 @@ export class Sender {
     const probeCall = { ...PROBE, signal: call.signal, read: readNothing };
     const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
     if (probe instanceof Failure) {
-      const { isTransient, blamesEndpoint, code, problem } = probe.details;
-      if (isTransient || blamesEndpoint || code === "proxy_changes_path") return probe;
+      const { isTransient, blamesEndpoint, code, problem, status } = probe.details;
+      // A proxy may answer only the probe with 500.
+      if (isTransient || (blamesEndpoint && status !== 500) || code === "proxy_changes_path") return probe;
       if (problem?.code === "route_not_found") this.#probed.add(endpoint);
     }
     return await this.#attempt(call, endpoint, silenceMs, deadline);
@@ -231,8 +232,8 @@ export class Sender {
   }
 }
 
-function isUnauthorized(outcome: Success<unknown> | Failure): boolean {
-  return outcome instanceof Failure && outcome.details.problem?.status === 401;
+function refusesToken(outcome: Success<unknown> | Failure): boolean {
+  return outcome instanceof Failure && [401, 403].includes(outcome.details.problem?.status ?? 0);
 }
 
 /** Rejects only if no response arrives. */

@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from "./errors.ts";
-import { readTextFile } from "./files.ts";
+import { readTextFile, toAbsolutePath } from "./files.ts";
 
 /** The access token of a client. It comes from an option, or from a file that may be renewed. */
 export class Token {
@@ -8,9 +8,10 @@ export class Token {
 
   constructor(token: string | undefined, file: string | undefined) {
     if (token !== undefined && file !== undefined) throw new InvalidArgumentError("Pass either token or tokenFile.");
-    this.#file = file;
-    if (file !== undefined) this.#authorization = readAuthorization(file);
-    else if (token !== undefined) this.#authorization = toAuthorization(token);
+    if (token !== undefined) this.#authorization = toAuthorization(token);
+    if (file === undefined) return;
+    this.#authorization = readAuthorization(file);
+    this.#file = toAbsolutePath(file);
   }
 
   /** The value of the header `Authorization`. */

@@ -138,7 +138,7 @@ export class Watch implements AsyncIterableIterator<WatchEvent> {
       if (event !== "ready" || initial !== (id === "")) throw Failure.invalid("does not begin as a watch does");
       return [stream, id] as const;
     };
-    const call = { method: "GET", path, isStreamed: true, signal, read };
+    const call = { method: "GET", path, isStreamed: true, signal, read, targetOf: () => this.#target };
     [this.#stream, this.#cursor] = await this.#context.sender.send(call);
     if (signal.aborted) this.#stream.close();
   }

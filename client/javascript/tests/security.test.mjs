@@ -82,7 +82,8 @@ test("in Deno a refused certificate is no reason to retry", async (t) => {
 test("a refusal names the key", async (t) => {
   const client = open(t, ...await startSecured(t));
   const buy = (tx) => ["app/a", "outbox/1", "app/b"].forEach((key) => tx.put(key, ""));
-  for (const call of [() => client.transaction(buy), () => client.getMany(["app/a", "outbox/1"])]) {
+  const watches = [() => client.watch("outbox/1"), () => client.watchKey("outbox/1")];
+  for (const call of [() => client.transaction(buy), () => client.getMany(["app/a", "outbox/1"]), ...watches]) {
     await assert.rejects(call, { code: "forbidden", message: /"outbox\/1"/ });
   }
   for (const name of ["get", "stat", "add", "page", "deleteRange"]) {

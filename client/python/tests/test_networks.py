@@ -136,13 +136,15 @@ def test_a_value_without_a_length_is_read_again(connect, stack, call, version, r
 def test_a_body_without_a_length_needs_the_closing_alert_of_tls(connect, stack, certs, is_cut):
     def respond(connection):
         with tls.wrap_socket(connection, server_side=True) as secured:
-            respond_and_close(secured, UNFRAMED)
+            is_page = secured.recv(65536).startswith(b"GET /values")
+            secured.sendall(UNFRAMED.replace(b"value", json.dumps(page).encode() if is_page else b"val"))
             if not is_cut:
                 secured.unwrap()
 
+    page = {"values": [{"key": "k", "text": "value", "version": "e1-1"}], "range": {"version": "r"}, "next": None}
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(certs / "server.pem", certs / "server.key")
-    call = connect(f"https://127.0.0.1:{serve(stack, respond)}", ca_cert=certs / "ca.pem")
+    call = connect(f"https://127.0.0.1:{serve(stack, respond, 3)}", ca_cert=certs / "ca.pem")
     if is_cut:
         with pytest.raises(trandb.UnavailableError, match="broke"):
             call("get_value", "k")
@@ -325,6 +327,8 @@ def guarded(tmp_path_factory):
     [
         (lambda db: db.put("b/é", ""), "key 'b/é'"),
         (lambda db: db.page("b/é +"), r"prefix 'b/é \+'"),
+        (lambda db: db.watch("b/"), "prefix 'b/'"),
+        (lambda db: db.watch_key("b/1"), "key 'b/1'"),
         (lambda db: db.get_many(["a/1", "b/1"]), "key 'b/1'"),
         (lambda db: db.put_many({"a/1": "", "b/1": "", "a/2": ""}), "key 'b/1'"),
         (lambda db: db.commit(checks=[Check.empty("b/")], writes=[Write.put("a/1", "")]), "prefix 'b/'"),

@@ -123,3 +123,13 @@ def test_a_worker_outlasts_an_outage(server: TestServer, rival: Client, caplog: 
         eventually(lambda: worker.done() or rival.count("queue/") == 0)
     assert worker.result() is None
     assert sorted(runs) == ["1", "1", "2"] and values(rival, "done/") == ["1", "1"]
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_a_job_stays_if_its_handler_is_asynchronous(rival: Client, caplog: pytest.LogCaptureFixture) -> None:
+    async def handle(tx: Transaction, job: str) -> None:
+        count_job(tx, job)
+
+    queue.push(rival, "1")
+    assert queue.run_next(rival, handle)
+    assert values(rival, "queue/job/") == ["1"] and "TypeError" in caplog.text

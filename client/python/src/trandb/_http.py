@@ -76,7 +76,7 @@ class Response:
     """The last known time before its request was sent."""
     stream: Body | None = None
     is_unframed: bool = False
-    """Whether only the end of a connection without TLS has ended the body. A cut looks the same."""
+    """Whether only the end of the connection has ended the body. A cut looks the same, even behind a proxy's TLS."""
 
     @property
     def may_be_cut(self) -> bool:
@@ -117,7 +117,8 @@ class Response:
             return Failure.of_problem(problem, retry_after)
         message = f"the response {self.status} is not from TranDB, but perhaps from a proxy"
         is_transient = self.status in _TRANSIENT_STATUSES
-        return Failure(message, is_open=True, is_transient=is_transient, retry_after=retry_after)
+        is_unfit = self.status == 500
+        return Failure(message, is_open=True, is_transient=is_transient, is_unfit=is_unfit, retry_after=retry_after)
 
     def _problem(self) -> Json | None:
         if not self.headers.get("content-type", "").lower().startswith("application/problem+json"):
@@ -139,6 +140,7 @@ class Failure(Exception):
         is_open: bool,
         is_transient: bool,
         is_untrusted: bool = False,
+        is_unfit: bool = False,
         retry_after: float = 0,
         problem: Json | None = None,
     ) -> None:
@@ -148,6 +150,8 @@ class Failure(Exception):
         self.is_transient = is_transient
         self.is_untrusted = is_untrusted
         """Whether TLS has refused a certificate."""
+        self.is_unfit = is_unfit or is_untrusted
+        """Whether only another endpoint may do better."""
         self.retry_after = min(retry_after, _RETRY_AFTER_MAX)
         self.problem = problem or {}
 
@@ -215,8 +219,8 @@ def _name_failed_checks(problem: Json) -> str:
 def _find_subject(request: Request, problem: Json) -> str | None:
     if path := re.match("/keys/([^/?]+)", request.target):
         return f"key {unquote(path[1])!r}"
-    if prefix := re.search("[?&]prefix=([^&]+)", request.target):
-        return f"prefix {unquote(prefix[1])!r}"
+    if query := re.search("[?&](key|prefix)=([^&]+)", request.target):
+        return f"{query[1]} {unquote(query[2])!r}"
     if place := re.match(r"(checks|reads|writes)\[(\d+)]", str(problem.get("at"))):
         with suppress(LookupError, ValueError):
             row = json.loads(request.body)[place[1]][int(place[2])]

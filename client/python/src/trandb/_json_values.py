@@ -24,7 +24,7 @@ def to_json_value(value: object) -> bytes:
 
 def from_json_value(data: bytes) -> Any:
     """Like `json.loads`, but raises `ValueError` for a value that `to_json_value` could not write back."""
-    text = data.decode(json.detect_encoding(data))
+    text = data.decode("utf-8-sig")
     value = _DECODER.decode(text)
     if "\\ud" in text or "\\uD" in text:
         try:

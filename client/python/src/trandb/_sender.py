@@ -238,17 +238,20 @@ class Sender:
         settings = self.settings
         delays = settings.retries.delays()
         failed: set[Endpoint] = set()
-        untrusted: set[Endpoint] = set()
+        unfit: set[Endpoint] = set()
         last: Failure | None = None
         while (sent_at := now()) < (deadline := attempts.limit(deadline)):
             endpoint, token = balancer.pick(failed), settings.token.text
             attempts.count += 1
             # Dead endpoints leave time for those that the call has yet to try.
-            share = (deadline - sent_at) / (len(settings.endpoints) - len(failed) or 1)
-            connect_timeout = min(settings.connect_timeout, max(share, _CONNECT_SHARE_MIN))
+            remaining, untried = deadline - sent_at, len(settings.endpoints) - len(failed)
+            connect_timeout = min(settings.connect_timeout, max(remaining / (untried or 1), _CONNECT_SHARE_MIN))
+            # So do silent ones, unless the request cannot be repeated.
+            is_shared = failed and untried > 1 and effect is not Effect.WRITE
+            silence = min(patience, remaining / 2) if is_shared else patience
             limit = min(deadline, sent_at + attempts.age_max)
             try:
-                result = await attempt(endpoint, Deadline(patience, limit, connect_timeout))
+                result = await attempt(endpoint, Deadline(silence, limit, connect_timeout))
             except Failure as failure:
                 last = failure
             except BaseException:
@@ -258,13 +261,13 @@ class Sender:
                 balancer.note_response(endpoint)
                 return result
             attempts.note_failure(last, sent_at)
+            if last.is_unfit:
+                unfit.add(endpoint)
+                last.is_transient = len(unfit) < len(settings.endpoints)
             if last.blames_endpoint:
                 balancer.note_failure(endpoint)
             if last.fails_over:
                 failed.add(endpoint)
-            if last.is_untrusted:
-                untrusted.add(endpoint)
-                last.is_transient = len(untrusted) < len(settings.endpoints)
             if last.problem.get("status") in (401, 403) and not last.is_open and settings.token.renew(token):
                 continue
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):

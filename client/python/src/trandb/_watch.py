@@ -80,11 +80,12 @@ class AsyncWatch(AsyncStream[Event]):
         self._check_open()
         is_initial = self._is_initial and self._cursor is None
         target = with_query("/watch", [self._selection, ("after", self._cursor), ("initial", is_initial)])
-        response = await self._sender.runtime.network.exchange(
-            endpoint, Request("GET", target, is_stream=True), deadline
-        )
+        request = Request("GET", target, is_stream=True)
+        response = await self._sender.runtime.network.exchange(endpoint, request, deadline)
         if response.stream is None:
-            raise response.failure()
+            failure = response.failure()
+            failure.name_subject(request)
+            raise failure
         messages = Messages(endpoint, response.stream)
         try:
             ready = await messages.next(deadline.at)

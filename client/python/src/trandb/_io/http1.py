@@ -35,7 +35,7 @@ class _Message:
         self.chunks: list[bytes] = []
         self.size = 0
         """The bytes that have arrived, with those of the head."""
-        self.is_complete = self.keeps_alive = self.is_ended_by_close = False
+        self.is_complete = self.keeps_alive = self.is_unframed = False
         self._is_head = is_head
         self._parser = HttpResponseParser(self)
 
@@ -46,7 +46,7 @@ class _Message:
             if error := self._parse(data):
                 raise error
         elif self.status and not self.headers.keys() & {"content-length", "transfer-encoding"}:
-            self.is_complete = self.is_ended_by_close = True
+            self.is_complete = self.is_unframed = True
         else:
             raise ConnectionError("it was closed before the end of the response")
         if self.is_complete:
@@ -138,8 +138,7 @@ class Pool:
             self._idle[endpoint].append((socket, sent_at))
         else:
             socket.close()
-        is_unframed = message.is_ended_by_close and not endpoint.is_tls
-        return Response(message.status, message.headers, message.take_body(), sent_at, is_unframed=is_unframed)
+        return Response(message.status, message.headers, message.take_body(), sent_at, is_unframed=message.is_unframed)
 
     def close(self) -> None:
         self._is_closed = True

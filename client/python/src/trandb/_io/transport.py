@@ -67,7 +67,7 @@ class TransportNetwork:
 
 
 def _check_end(request: Request, response: httpx.Response) -> bool:
-    """Returns whether a body without a length may be cut. Under TLS a cut shows, and raises."""
+    """Returns whether a body without a length may be cut. Raises for a cut that TLS shows."""
     has_length = "content-length" in response.headers or "transfer-encoding" in response.headers
     if has_length or response.status_code != 200 or request.method == "HEAD" or response.http_version == "HTTP/2":
         return False
@@ -75,7 +75,7 @@ def _check_end(request: Request, response: httpx.Response) -> bool:
         return False
     if tls := stream.get_extra_info("ssl_object"):
         check_close_notify(tls)
-    return not tls
+    return True
 
 
 class _Body:
