@@ -46,7 +46,10 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> Result<Self, InvalidEndpoint> {
         let refuse = |reason| InvalidEndpoint {
-            text: text.to_owned(),
+            // A password must not reach a log.
+            text: text
+                .rsplit_once('@')
+                .map_or_else(|| text.to_owned(), |(_, rest)| format!("...@{rest}")),
             reason,
         };
         let uri: Uri = text

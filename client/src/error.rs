@@ -287,14 +287,23 @@ impl Error {
         self
     }
 
-    /// Adds the key in the path of `uri` to the message, if the token may not use that key.
-    pub(crate) fn with_key_of(self, uri: &Uri) -> Self {
-        let is_forbidden = self.status() == Some(StatusCode::FORBIDDEN);
-        let rest = uri.path().strip_prefix("/keys/").filter(|_| is_forbidden);
-        match rest.and_then(|rest| path::decode_key(rest.split('/').next()?).ok()) {
-            Some(key) => self.with_key(&key),
-            None => self,
+    /// Adds the key or the prefix in `uri` to the message, if the token may not use it.
+    pub(crate) fn with_subject_of(self, uri: &Uri) -> Self {
+        if self.status() != Some(StatusCode::FORBIDDEN) {
+            return self;
         }
+        let in_path = uri
+            .path()
+            .strip_prefix("/keys/")
+            .and_then(|rest| rest.split('/').next());
+        let parameters = uri.query().unwrap_or_default().split('&');
+        let mut in_query = parameters.filter_map(|parameter| parameter.split_once('='));
+        let named = in_path
+            .map(|key| ("key", key))
+            .or_else(|| in_query.find(|(name, _)| matches!(*name, "key" | "prefix")));
+        self.with_subject(
+            named.and_then(|(name, text)| Some(format!("{name} {:?}", path::decode(text).ok()?))),
+        )
     }
 
     /// Adds `key` to the message.

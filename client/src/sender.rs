@@ -234,7 +234,7 @@ impl Sender {
         };
         let error = Error::after_attempts(last, open, effect, attempts);
         let error = error.with_other_attempt(failures.most_telling());
-        Err(error.with_key_of(request.uri()))
+        Err(error.with_subject_of(request.uri()))
     }
 
     /// Sends `request` to the current endpoint, without retries. The other endpoints follow once each, for as long as

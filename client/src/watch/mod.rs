@@ -39,8 +39,6 @@ pub struct Watch {
     client: Client,
     /// The query parameter that selects the keys, encoded.
     selection: String,
-    /// The same keys in the words of an error.
-    subject: String,
     cursor: Option<String>,
     /// The index of the endpoint in use.
     endpoint: usize,
@@ -127,7 +125,6 @@ impl Client {
         Watch {
             client: self.clone(),
             selection: format!("{parameter}={}", path::encode(text)),
-            subject: format!("{parameter} {text:?}"),
             cursor: None,
             endpoint: self.sender.endpoints.pick(),
             is_initial: false,
@@ -211,8 +208,7 @@ impl Watch {
                 }
                 _ => {
                     let error = Error::new(failure.kind, Effect::Read, attempts);
-                    let is_forbidden = error.status() == Some(http::StatusCode::FORBIDDEN);
-                    let error = error.with_subject(is_forbidden.then(|| self.subject.clone()));
+                    let error = error.with_subject_of(request.uri());
                     return Err(error.with_other_attempt(failures.most_telling()));
                 }
             }

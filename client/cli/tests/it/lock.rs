@@ -4,6 +4,7 @@ use std::{sync::mpsc, thread, time::Duration};
 
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
+use trandb_common::{ErrorCode, Problem};
 use wiremock::ResponseTemplate;
 
 use crate::{
@@ -19,6 +20,8 @@ fn unanswered_acquisition_says_that_nothing_has_run() {
         "/sessions",
         ResponseTemplate::new(200).set_body_json(session),
     );
+    let absent = Problem::new(ErrorCode::KeyNotFound, "as told");
+    fake.fail("HEAD", "l", &absent);
     fake.answer("PUT", "l", ResponseTemplate::new(502));
     fake.fail_aborts();
     let stderr = trandb_at(&fake.url(), &["lock", "l", "--retries=0", "--", "true"]).fails_with(6);

@@ -79,10 +79,14 @@ fn the_endpoint_may_come_from_the_environment() {
         .env("TRANDB_ENDPOINT", fake.url())
         .output();
     assert_eq!(output.expect("it runs").stdout, b"1");
-    let help = command(&["--help"])
-        .env("TRANDB_ENDPOINT", "http://u:sesame@127.0.0.1:1")
-        .output();
-    assert!(!Ran::from(help.expect("it runs")).ok().contains("sesame"));
+    for argument in ["--help", "count"] {
+        let output = command(&[argument])
+            .env("TRANDB_ENDPOINT", "http://u:sesame@127.0.0.1:1")
+            .output();
+        let output = output.expect("it runs");
+        let said = [output.stdout, output.stderr].concat();
+        assert!(!String::from_utf8_lossy(&said).contains("sesame"));
+    }
 }
 
 #[test]
