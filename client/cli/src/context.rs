@@ -13,9 +13,6 @@ use crate::{
 /// The longest time for which a finished command waits for its acknowledgements.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest standstill of an attempt while a lock is held. The lock expires, however long `--timeout` is.
-const HOLDER_TRY_TIMEOUT_MAX: Duration = Duration::from_secs(4);
-
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) credentials: Credentials,
@@ -29,7 +26,7 @@ impl Context {
         Self::with_try_timeout(global, global.try_timeout())
     }
 
-    fn with_try_timeout(global: &Global, try_timeout: Duration) -> Result<Self, Failure> {
+    fn with_try_timeout(global: &Global, try_timeout: Option<Duration>) -> Result<Self, Failure> {
         let credentials = global.credentials.load()?;
         Ok(Self {
             client: build_client(global, &credentials, global.retries, try_timeout)?,
@@ -60,13 +57,13 @@ fn build_client(
     global: &Global,
     credentials: &Credentials,
     retries: u32,
-    try_timeout: Duration,
+    try_timeout: Option<Duration>,
 ) -> Result<Client, Failure> {
     let retries = RetryPolicy::default().max_retries(retries);
-    let mut builder = Client::builder()
-        .timeout(global.timeout)
-        .try_timeout(try_timeout)
-        .retries(retries);
+    let mut builder = Client::builder().timeout(global.timeout).retries(retries);
+    if let Some(try_timeout) = try_timeout {
+        builder = builder.try_timeout(try_timeout);
+    }
     for endpoint in &global.endpoint {
         builder = builder.endpoint(endpoint.to_string());
     }
@@ -89,12 +86,13 @@ impl<'a> LazyContext<'a> {
         self.get_with(self.global.try_timeout())
     }
 
-    /// Like [`get`](Self::get), for a command that must renew a lock in time. It must be the first use.
+    /// Like [`get`](Self::get), for a command that must renew a lock in time, however long `--timeout` is. It must be
+    /// the first use.
     pub(crate) fn get_for_holder(&self) -> Result<&Context, Failure> {
-        self.get_with(self.global.try_timeout().min(HOLDER_TRY_TIMEOUT_MAX))
+        self.get_with(None)
     }
 
-    fn get_with(&self, try_timeout: Duration) -> Result<&Context, Failure> {
+    fn get_with(&self, try_timeout: Option<Duration>) -> Result<&Context, Failure> {
         if let Some(context) = self.context.get() {
             return Ok(context);
         }

@@ -316,9 +316,17 @@ impl Failure {
 
     /// Reports the failure on standard error. Errors of standard error are ignored.
     pub(crate) fn report(&self, as_json: bool) {
-        if matches!(self.exit, Exit::PipeClosed | Exit::OfCommand(_)) {
-            return;
+        if !matches!(self.exit, Exit::PipeClosed | Exit::OfCommand(_)) {
+            self.print(as_json);
         }
+    }
+
+    /// Reports the failure, although another failure decides the `exit` code.
+    pub(crate) fn report_under(self, exit: Exit, as_json: bool) {
+        Self { exit, ..self }.print(as_json);
+    }
+
+    fn print(&self, as_json: bool) {
         let text = if as_json {
             json::to_line(&self.body()).unwrap_or_default()
         } else {

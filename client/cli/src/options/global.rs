@@ -51,9 +51,10 @@ pub(crate) struct Global {
 }
 
 impl Global {
-    /// Returns the time for which an attempt may stand still: 40 % of `--timeout`.
-    pub(crate) fn try_timeout(&self) -> Duration {
-        self.timeout / 5 * 2
+    /// Returns the time for which an attempt may stand still: 40 % of a long `--timeout`. A short one keeps the
+    /// client's default, so that a slow answer still arrives.
+    pub(crate) fn try_timeout(&self) -> Option<Duration> {
+        (self.timeout > Duration::from_secs(10)).then(|| self.timeout / 5 * 2)
     }
 
     /// Returns the endpoints as a value of `TRANDB_ENDPOINT`.

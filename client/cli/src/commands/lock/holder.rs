@@ -216,7 +216,7 @@ impl Holder<'_> {
                 // The exit code stays that of the failed command.
                 Err(failure) if matches!(failure.exit, Exit::OfCommand(_)) => {
                     if let Err(loss) = self.check_still_held(leadership).await {
-                        loss.report(self.context.json);
+                        loss.report_under(failure.exit, self.context.json);
                     }
                     Err(failure)
                 }
