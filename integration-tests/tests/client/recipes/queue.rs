@@ -3,93 +3,97 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use bytes::Bytes;
 use futures_util::{FutureExt, TryStreamExt};
-use trandb_client::{Client, Error, Transaction};
+use tokio::time::sleep;
+use trandb_client::{Client, Error, RangeEntry, Transaction};
 use uuid::Uuid;
 
-const ATTEMPTS_MAX: i64 = 10;
+const ATTEMPTS_MAX: u32 = 10;
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Returns the prefix of the jobs that are due in `seconds`.
-fn due_in(seconds: u64) -> String {
-    let due = SystemTime::now() + Duration::from_secs(seconds);
-    let since_epoch = due.duration_since(UNIX_EPOCH).unwrap_or_default();
-    format!("queue/job/{:013}/", since_epoch.as_millis())
+/// Returns the time in `seconds` from now, as text that sorts by time.
+fn time_in(seconds: u64) -> String {
+    let time = SystemTime::now() + Duration::from_secs(seconds);
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    format!("{:013}", since_epoch.as_millis())
 }
 
 /// Adds a job when `tx` commits.
 pub fn push(tx: &Transaction, job: &str) -> Result<(), Error> {
-    tx.put(format!("{}{}", due_in(0), Uuid::new_v4()), job)
+    let key = format!("queue/job/{}/{}", time_in(0), Uuid::new_v4());
+    tx.put(key, format!("{} 00 {job}", time_in(0)))
 }
 
 /// Runs one job after the other, until the future is dropped.
 pub async fn work<F: Future<Output = Result<(), Failure>> + Send>(
     client: &Client,
-    handle: &(impl Fn(Transaction, Bytes) -> F + Sync),
+    handle: &(impl Fn(Transaction, String) -> F + Sync),
 ) {
     loop {
-        match run_next(client, handle).await {
-            Ok(true) => continue,
-            Ok(false) => {}
-            Err(error) => eprintln!("the worker will try again: {error}"),
+        let round = async {
+            let end = format!("queue/job/{}", time_in(0));
+            let mut jobs = client.list("queue/job/").end(end).limit(50).stream_values();
+            while let Some(entry) = jobs.try_next().await? {
+                Box::pin(run_if_due(client, handle, &entry)).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        if let Err(error) = round.await {
+            eprintln!("the worker will try again: {error}");
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Runs the first due job that no worker has locked. Returns `false` if there is none.
-async fn run_next<F: Future<Output = Result<(), Failure>> + Send>(
-    client: &Client,
-    handle: &(impl Fn(Transaction, Bytes) -> F + Sync),
-) -> Result<bool, Error> {
-    let mut due = client.list("queue/job/").end(due_in(0)).limit(50).stream();
-    while let Some(row) = due.try_next().await? {
-        let key = row.key.as_str();
-        let id = key.rsplit('/').next().unwrap_or(key);
-        let lock = client.try_lock(format!("queue/lock/{id}"), Duration::from_secs(10));
-        if let Some(mut lock) = lock.await? {
-            let ran = lock.hold(Box::pin(run_job(client, handle, key, id))).await;
-            lock.release().await?;
-            return ran.transpose().map(|_| true);
-        }
-    }
-    Ok(false)
+/// Returns the number of the next attempt and the job, if the job is due.
+fn parse_if_due(value: &[u8]) -> Option<(u32, &str)> {
+    let (due, rest) = str::from_utf8(value).ok()?.split_once(' ')?;
+    let (attempts, job) = rest.split_once(' ')?;
+    let attempt = attempts.parse::<u32>().ok()?.min(ATTEMPTS_MAX) + 1;
+    (due <= time_in(0).as_str()).then_some((attempt, job))
 }
 
-async fn run_job<F: Future<Output = Result<(), Failure>> + Send>(
+async fn run_if_due<F: Future<Output = Result<(), Failure>> + Send>(
     client: &Client,
-    handle: &(impl Fn(Transaction, Bytes) -> F + Sync),
-    key: &str,
-    id: &str,
+    handle: &(impl Fn(Transaction, String) -> F + Sync),
+    entry: &RangeEntry,
 ) -> Result<(), Error> {
-    let Some(job) = client.get_value(key).await? else {
-        return Ok(()); // Another worker was faster.
+    let (key, value) = (entry.key.as_str(), entry.value());
+    let Some((attempt, job)) = parse_if_due(&value) else {
+        return Ok(());
     };
-    let counter = format!("queue/attempts/{id}");
-    let attempt = client.add(&counter, 1).await?;
-    if attempt <= ATTEMPTS_MAX {
-        let finish = client.transaction(|tx| async {
-            tx.require_exists(key)?;
-            tx.delete(key)?;
-            tx.delete(&counter)?;
-            handle(tx, job.clone()).await
-        });
-        match AssertUnwindSafe(finish.into_future()).catch_unwind().await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) => eprintln!("attempt {attempt} of job {id} has failed: {error}"),
-            Err(_) => eprintln!("attempt {attempt} of job {id} has panicked"),
+    let postponed = || format!("{} {attempt:02} {job}", time_in(10 + (1 << attempt)));
+    let take = client.put(key, postponed()).if_version(entry.version);
+    match take.idempotent().await {
+        Err(error) if error.is_conflict() => return Ok(()), // Another worker was faster.
+        taken => taken?,
+    };
+    let keep_postponing = async {
+        loop {
+            sleep(Duration::from_secs(3)).await;
+            let postpone = client.transaction(|tx| async move {
+                tx.require_exists(key)?;
+                tx.put(key, postponed())
+            });
+            postpone.await.ok();
+        }
+    };
+    let finish = client.transaction(|tx| async move {
+        tx.require_exists(key)?;
+        tx.delete(key)?;
+        if attempt > ATTEMPTS_MAX {
+            return Ok(tx.put(key.replace("/job/", "/dead/"), job)?);
+        }
+        handle(tx, job.to_owned()).await
+    });
+    tokio::select! {
+        () = keep_postponing => {}
+        ended = AssertUnwindSafe(finish.into_future()).catch_unwind() => match ended {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => eprintln!("attempt {attempt} of {key} has failed: {error}"),
+            Err(_) => eprintln!("attempt {attempt} of {key} has panicked"),
         }
     }
-    let tx = client.begin();
-    tx.require_exists(key)?;
-    tx.delete(key)?;
-    if attempt < ATTEMPTS_MAX {
-        tx.put(format!("{}{id}", due_in(1 << attempt)), job)?;
-    } else {
-        tx.put(format!("queue/dead/{id}"), job)?;
-        tx.delete(&counter)?;
-    }
-    tx.commit().await.map(drop)
+    Ok(())
 }

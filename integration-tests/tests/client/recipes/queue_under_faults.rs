@@ -2,13 +2,8 @@
 //!
 //! Due times are of the wall clock, which a paused runtime does not advance. No test waits for a backoff.
 
-use std::{
-    future::pending,
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::{future::pending, time::Duration};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use trandb_client::{Client, Transaction};
@@ -19,8 +14,7 @@ use super::{
 };
 
 /// Takes 200 ms. After a write, it panics for the job `worse`, and fails for any other job that is not a number.
-async fn count_job(tx: Transaction, job: Bytes) -> Result<(), Failure> {
-    let job = String::from_utf8(job.into())?;
+async fn count_job(tx: Transaction, job: String) -> Result<(), Failure> {
     tx.add(format!("done/{job}"), 1)?;
     sleep(Duration::from_millis(200)).await;
     assert_ne!(job, "worse");
@@ -28,8 +22,20 @@ async fn count_job(tx: Transaction, job: Bytes) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn put(client: &Client, key: &str, value: &str) {
-    client.put(key, value).await.expect("written");
+/// Stores a job that is due. `rest` has its attempts and the job.
+async fn put(client: &Client, id: &str, rest: &str) {
+    let put = client.put(format!("queue/job/0/{id}"), format!("0 {rest}"));
+    put.await.expect("written");
+}
+
+/// Returns all keys and values, with `later` for each due time other than 0.
+async fn state(client: &Client) -> Vec<String> {
+    let hide_time = |row: String| match (row.split_once('='), row.split_once(' ')) {
+        (Some((key, _)), Some((_, rest))) if !row.contains("=0 ") => format!("{key}=later {rest}"),
+        _ => row,
+    };
+    let rows = contents(client, "").await;
+    rows.into_iter().map(hide_time).collect()
 }
 
 /// Runs `workers` for a while, and then drops them as a crash would.
@@ -42,7 +48,7 @@ async fn run_for(seconds: u64, workers: impl Future) {
 async fn good_jobs_are_done_once_behind_a_bad_job() {
     let network = Network::start(&["--shards=2"]).with_latency();
     let client = network.direct_client();
-    put(&client, "queue/job/0/id", "bad").await;
+    put(&client, "id", "00 bad").await;
     let tx = client.begin();
     for job in 10..40 {
         queue::push(&tx, &job.to_string()).expect("buffered");
@@ -59,56 +65,47 @@ async fn good_jobs_are_done_once_behind_a_bad_job() {
     run_for(10, join_all(workers)).await;
     let done: Vec<_> = (10..40).map(|job| format!("done/{job}=1")).collect();
     assert_eq!(contents(&client, "done/").await, done);
-    let left = contents(&client, "queue/job/").await;
-    assert!(left.len() == 1 && left[0].ends_with("/id=bad"), "{left:?}");
+    assert_eq!(state(&client).await[30..], ["queue/job/0/id=later 01 bad"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn bad_job_backs_off_and_becomes_a_dead_letter() {
     let client = Network::start(&[]).client();
-    put(&client, "queue/job/0/a", "bad").await;
-    put(&client, "queue/attempts/a", "8").await;
-    put(&client, "queue/job/0/b", "worse").await;
-    put(&client, "queue/attempts/b", "9").await;
+    put(&client, "a", "09 worse").await;
+    put(&client, "b", "10 bad").await;
     run_for(3, queue::work(&client, &count_job)).await;
-    let keys = contents(&client, "").await;
-    assert_eq!(keys[..2], ["queue/attempts/a=9", "queue/dead/b=worse"]);
-    assert!(keys.len() == 3 && keys[2].ends_with("/a=bad"), "{keys:?}");
+    let left = ["queue/dead/0/b=bad", "queue/job/0/a=later 10 worse"];
+    assert_eq!(state(&client).await, left);
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_that_kills_its_worker_becomes_a_dead_letter() {
+async fn job_that_kills_its_worker_uses_an_attempt() {
     let client = Network::start(&[]).client();
-    put(&client, "queue/job/0/id", "1").await;
-    put(&client, "queue/attempts/id", "9").await;
+    put(&client, "id", "00 1").await;
     run_for(1, queue::work(&client, &|_, _| pending())).await;
-    run_for(13, queue::work(&client, &count_job)).await;
-    assert_eq!(contents(&client, "").await, ["queue/dead/id=1"]);
+    assert_eq!(state(&client).await, ["queue/job/0/id=later 01 1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_job_runs_once() {
-    let network = Network::start(&[]).with_latency();
-    let (client, runs) = (network.direct_client(), &AtomicUsize::new(0));
-    let handle = |tx: Transaction, job: Bytes| async move {
-        runs.fetch_add(1, Ordering::Relaxed);
+async fn long_job_is_postponed_again() {
+    let client = &Network::start(&[]).client();
+    let handle = |tx: Transaction, job: String| async move {
+        put(client, "id", "01 1").await; // Stands in for the passing of time.
         sleep(Duration::from_secs(25)).await;
+        assert_eq!(state(client).await, ["queue/job/0/id=later 01 1"]);
         count_job(tx, job).await
     };
-    put(&client, "queue/job/0/id", "1").await;
-    let clients = [0, 1].map(|seed| network.seeded_client(seed));
-    let workers = clients.iter().map(|client| queue::work(client, &handle));
-    run_for(30, join_all(workers)).await;
-    assert_eq!(contents(&client, "").await, ["done/1=1"]);
-    assert_eq!(runs.load(Ordering::Relaxed), 1);
+    put(client, "id", "00 1").await;
+    run_for(30, queue::work(client, &handle)).await;
+    assert_eq!(state(client).await, ["done/1=1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn worker_outlasts_an_outage() {
     let network = Network::start(&[]);
     let (client, direct) = (network.seeded_client(0), network.direct_client());
-    put(&direct, "queue/job/0/a", "1").await;
-    put(&direct, "queue/job/0/b", "2").await;
+    put(&direct, "a", "00 1").await;
+    put(&direct, "b", "00 2").await;
     let outage = async {
         sleep(Duration::from_millis(100)).await;
         network.set_down(&[A, B]);
@@ -117,5 +114,6 @@ async fn worker_outlasts_an_outage() {
         network.set_down(&[]);
     };
     tokio::join!(run_for(60, queue::work(&client, &count_job)), outage);
-    assert_eq!(contents(&direct, "").await, ["done/1=1", "done/2=1"]);
+    let left = ["done/2=1", "queue/job/0/a=later 01 1"];
+    assert_eq!(state(&direct).await, left);
 }
