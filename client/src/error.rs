@@ -54,6 +54,8 @@ struct Inner {
     transaction: Option<TransactionId>,
     /// The most telling failure of any attempt. It only explains a missing response, and decides nothing.
     other_attempt: Option<String>,
+    /// The server's permanent refusal of the last attempt, while an earlier copy of the write may still arrive.
+    refusal: Option<Kind>,
     /// The key or the prefix that was refused, such as `key "a"`.
     subject: Option<String>,
     is_unmet_condition: bool,
@@ -117,6 +119,15 @@ impl Kind {
     /// Returns whether the request has certainly not reached the server.
     pub(crate) fn is_unsent(&self) -> bool {
         matches!(self, Self::Transport { error, .. } if error.stage == Stage::NotSent)
+    }
+
+    /// Returns whether the response is not one of TranDB. A value without a length is, and is read in another way.
+    pub(crate) fn is_foreign(&self) -> bool {
+        match self {
+            Self::NotTrandb(_) => true,
+            Self::InvalidResponse { reason, .. } => *reason != MAY_BE_CUT,
+            _ => false,
+        }
     }
 
     /// Returns the outcome of a write whose attempt failed with this error.
@@ -183,17 +194,14 @@ pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
         | Kind::ValueTooLarge(_)
         | Kind::InvalidLimit { .. }
         | Kind::InvalidTransaction(_)
-        | Kind::Aborted(_)
-        | Kind::InvalidResponse { .. } => false,
+        | Kind::Aborted(_) => false,
         Kind::Transport { error, .. } => error.stage != Stage::ResponseTooLarge,
         Kind::TimedOut { .. } => true,
         Kind::Problem(problem, _) => {
             problem.code == ErrorCode::NotReady.as_str()
                 || problem.code == ErrorCode::ShardUnavailable.as_str()
         }
-        Kind::NotTrandb(status) => {
-            is_transient(*status) || *status == StatusCode::INTERNAL_SERVER_ERROR
-        }
+        Kind::NotTrandb(_) | Kind::InvalidResponse { .. } => failure.is_foreign(),
     }
 }
 
@@ -210,6 +218,7 @@ impl Error {
             attempts,
             transaction: None,
             other_attempt: None,
+            refusal: None,
             subject: None,
             is_unmet_condition: false,
             has_drawn_id: false,
@@ -254,11 +263,12 @@ impl Error {
     }
 
     /// Creates the error of a transaction that failed with `error`, which left its outcome unknown,
-    /// and that was then aborted for good.
-    pub(crate) fn aborted(id: TransactionId, error: Self) -> Self {
+    /// and that was then aborted for good. If the server has refused its last copy, that refusal now stands.
+    pub(crate) fn aborted(id: TransactionId, mut error: Self) -> Self {
         let (effect, attempts) = (error.0.effect, error.0.attempts);
         let other_attempt = error.0.other_attempt.clone();
-        Self::new(Kind::Aborted(error), effect, attempts)
+        let kind = error.0.refusal.take().unwrap_or(Kind::Aborted(error));
+        Self::new(kind, effect, attempts)
             .with_transaction(id)
             .with_other_attempt(other_attempt)
     }
@@ -344,7 +354,7 @@ impl Error {
 
     /// Creates the error of a call with several attempts. `last` ended the last one. `open` ended
     /// an earlier one and left the outcome unknown: it is returned, unless `last` is a conflict and
-    /// so decides the outcome.
+    /// so decides the outcome. Any other refusal holds only once the write is [aborted](Self::aborted).
     pub(crate) fn after_attempts(
         last: Kind,
         open: Option<Kind>,
@@ -353,7 +363,13 @@ impl Error {
     ) -> Self {
         let last = Self::new(last, effect, attempts);
         match open {
-            Some(open) if !last.is_conflict() => Self::new(open, effect, attempts),
+            Some(open) if !last.is_conflict() => {
+                let is_refusal = last.problem().is_some_and(|problem| !problem.retryable)
+                    && last.outcome() == Outcome::NotCommitted;
+                let mut error = Self::new(open, effect, attempts);
+                error.0.refusal = is_refusal.then_some(last.0.kind);
+                error
+            }
             _ => last,
         }
     }
@@ -621,7 +637,7 @@ mod tests {
             (transport(TransportError::answer_too_large()), false),
             (timed_out(), true),
             (foreign(502), true),
-            (foreign(404), false),
+            (foreign(404), true),
             (problem(ErrorCode::NotReady), true),
             (problem(ErrorCode::ShardUnavailable), true),
             (problem(ErrorCode::Overloaded), false),

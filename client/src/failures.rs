@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use http::StatusCode;
-
 use crate::{
     effect::Effect,
     error::{Kind, may_retry},
@@ -16,10 +14,10 @@ pub(crate) struct Failures {
     answer: Option<String>,
     /// The text of the latest refusal of a certificate.
     refusal: Option<String>,
-    /// The indexes of the endpoints at which a certificate was refused, or a proxy has answered 500.
+    /// The indexes of the endpoints at which a certificate was refused, or a foreign response allows no retry.
     broken: BTreeSet<usize>,
-    /// Whether the latest failure is a proxy's 500, and another endpoint is not broken.
-    may_bypass_proxy: bool,
+    /// Whether the latest failure is such a response, and another endpoint is not broken.
+    may_bypass: bool,
 }
 
 impl Failures {
@@ -27,7 +25,7 @@ impl Failures {
     ///
     /// A refused certificate becomes an ordinary failure to connect, until all endpoints are broken.
     pub(crate) fn record(&mut self, failure: &mut Kind, index: Option<usize>, count: usize) {
-        self.may_bypass_proxy = false;
+        self.may_bypass = false;
         match failure {
             Kind::Problem(..) => self.answer = Some(failure.to_string()),
             Kind::Transport { endpoint, error } if error.is_untrusted => {
@@ -36,9 +34,9 @@ impl Failures {
                 self.refusal = Some(format!("a refusal of a certificate at {endpoint}"))
                     .filter(|_| !error.is_untrusted);
             }
-            Kind::NotTrandb(StatusCode::INTERNAL_SERVER_ERROR) => {
+            _ if failure.is_foreign() && !may_retry(Effect::Read, failure) => {
                 self.broken.extend(index);
-                self.may_bypass_proxy = self.broken.len() < count;
+                self.may_bypass = self.broken.len() < count;
             }
             _ => {}
         }
@@ -46,7 +44,7 @@ impl Failures {
 
     /// Returns whether the call may go on after its `latest` recorded failure.
     pub(crate) fn may_go_on(&self, effect: Effect, latest: &Kind) -> bool {
-        may_retry(effect, latest) || (self.may_bypass_proxy && effect != Effect::Write)
+        may_retry(effect, latest) || (self.may_bypass && effect != Effect::Write)
     }
 
     /// Returns the most telling failure. A dead node at the end must not hide the answer of a live node.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{
-    HeaderMap, Response, StatusCode,
+    HeaderMap, Method, Response, StatusCode,
     header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
 use serde::{Deserialize, de::DeserializeOwned};
@@ -92,8 +92,12 @@ pub(crate) fn first_entry(page: RangePage, key: &Key) -> Option<(Entry, Option<T
 }
 
 /// Returns whether TranDB has refused the request for its token, and so has not run it.
-pub(crate) fn denies_access(response: &Response<Bytes>) -> bool {
-    matches!(response.status().as_u16(), 401 | 403) && is_problem(response.headers())
+pub(crate) fn denies_access(method: &Method, response: &Response<Bytes>) -> bool {
+    matches!(response.status().as_u16(), 401 | 403)
+        && match *method {
+            Method::HEAD => is_problem(response.headers()),
+            _ => parse_problem(response).is_some(),
+        }
 }
 
 /// `GET /keys/{key}`, with the key's time to live.

@@ -290,7 +290,7 @@ impl Sender {
             if token.is_renewable() {
                 let response = self.guarded_exchange(endpoint, request.clone(), patience);
                 let response = Box::pin(response).await?;
-                if !(response::denies_access(&response) && token.renew(&sent)) {
+                if !(response::denies_access(request.method(), &response) && token.renew(&sent)) {
                     return Ok(response);
                 }
                 token.authorize(&mut request);

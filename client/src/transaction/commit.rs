@@ -468,7 +468,9 @@ impl Client {
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
         match self.abort_until(id, age, deadline).await {
             Err(_) if !age.is_within_limit() => Err(Error::outcome_expired(id)),
-            Ok(TransactionStatus::NotCommitted) => Err(Error::aborted(id, error)),
+            Ok(TransactionStatus::NotCommitted) => {
+                Err(Error::aborted(id, error).with_subject_of(request.uri()))
+            }
             Ok(TransactionStatus::Committed) => {
                 let effect = Effect::IdempotentWrite;
                 let again = self.sender.send_until(effect, request, deadline, read);

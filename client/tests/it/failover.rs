@@ -5,7 +5,7 @@ use std::time::Duration;
 use trandb_client::{Client, ClientBuilder, RetryPolicy};
 use trandb_common::ErrorCode;
 
-use crate::scripted::{Script, Step, found, problem, proxy_error, response, written};
+use crate::scripted::{Script, Step, found, problem, proxy_error, respond, response, written};
 
 pub(crate) fn three(script: &Script) -> Client {
     let names = ["http://a", "http://b", "http://c"];
@@ -80,17 +80,30 @@ async fn unavailable_server_fails_over_busy_does_not() {
         (Step::MaybeSent, "ab"),
         (Step::NoResponse, "ab"),
         (proxy_error(502), "ab"),
+        (proxy_error(302), "ab"),
+        (proxy_error(403), "ab"),
+        (proxy_error(404), "ab"),
+        (proxy_error(522), "ab"),
+        (respond(200, &[], "<html>"), "ab"),
         (problem(ErrorCode::LockTimeout), "aa"),
     ] {
         let script = Script::new([step, found()]);
         three(&script).get("k").await.expect("the second answer");
         assert_eq!(script.order(), order);
     }
+    let script = Script::new([404, 500, 403].map(proxy_error));
+    three(&script).get("k").await.expect_err("only proxies");
+    assert_eq!(script.order(), "abc");
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_write_moves_the_next_call() {
-    for step in [Step::MaybeSent, Step::NoResponse, proxy_error(502)] {
+    for step in [
+        Step::MaybeSent,
+        Step::NoResponse,
+        proxy_error(502),
+        proxy_error(404),
+    ] {
         let script = Script::new([step, written()]);
         let client = three(&script);
         client.put("k", "v").await.expect_err("unknown");

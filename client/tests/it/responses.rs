@@ -276,8 +276,13 @@ async fn foreign_errors_leave_write_outcome_unknown() {
     let json = respond(503, &["content-type: application/json"], {
         serde_json::to_vec(&Problem::new(ErrorCode::LockTimeout, "d")).expect("JSON")
     });
+    let of_a_gateway = respond(
+        409,
+        &["content-type: application/problem+json"],
+        r#"{"type":"about:blank","title":"t","status":409,"detail":"d","code":"conflict"}"#,
+    );
     let statuses = [301, 307, 400, 404, 408, 413, 429, 500, 502, 503, 504, 507];
-    let steps = [wrong_status, cut, of_another_api, json]
+    let steps = [wrong_status, cut, of_another_api, json, of_a_gateway]
         .into_iter()
         .chain(statuses.map(proxy_error));
     for step in steps {

@@ -106,6 +106,22 @@ async fn unanswered_attempt_is_resolved_despite_later_rejections() {
     assert_eq!(error.outcome(), Outcome::NotCommitted);
     assert!(error.transaction_id().is_some());
     assert_eq!(script.steps_left(), 0);
+
+    // A permanent refusal stands once no earlier copy can commit.
+    for (decision, code, outcome) in [
+        (
+            "not_committed",
+            Some("not_an_integer"),
+            Outcome::NotCommitted,
+        ),
+        ("in_progress", None, Outcome::Unknown),
+    ] {
+        let refusal = problem(ErrorCode::NotAnInteger);
+        let script = Script::new([Step::MaybeSent, refusal, status(decision)]);
+        let error = script.client().add("k", 1).await.expect_err("refused");
+        assert_eq!((error.code(), error.outcome()), (code, outcome));
+        assert!(!error.is_retryable(), "{error}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

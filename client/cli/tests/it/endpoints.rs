@@ -8,7 +8,7 @@ use std::{
 use trandb_common::{ErrorCode, Problem};
 use wiremock::{
     Mock, MockServer, Request, ResponseTemplate,
-    matchers::{any, header},
+    matchers::{any, header, method},
 };
 
 use crate::{
@@ -85,4 +85,16 @@ async fn token_comes_from_a_renewed_file_or_from_standard_input() {
     assert_eq!(trandb_at(&server.uri(), &["count", &flag]).ok(), "7\n");
     let fed = trandb_fed(&server.uri(), &["count", "--token-file=-"], b"new\n");
     assert_eq!(fed.ok(), "7\n");
+
+    // A gateway may have forwarded the write before its own refusal, so the new token is no reason to send it again.
+    let (gateway, path) = (MockServer::start().await, file.path().to_owned());
+    let renew_and_refuse = move |_: &Request| {
+        fs::write(&path, "newer\n").expect("written");
+        ResponseTemplate::new(401).set_body_raw(r#"{"status":401}"#, "application/problem+json")
+    };
+    let once = Mock::given(method("PUT"))
+        .respond_with(renew_and_refuse)
+        .expect(1);
+    once.mount(&gateway).await;
+    trandb_at(&gateway.uri(), &["put", "k", "v", &flag]).fails_with(6);
 }
