@@ -40,6 +40,9 @@ class Exchange(BaseHTTPRequestHandler):
         headers = {name: value for name, value in response.getheaders() if name.lower() not in framing}
         return _encode_head(response.status, headers, len(body) if has_length else None), body
 
+    def respond(self, status: int, content_type: str, body: str) -> None:
+        self.wfile.write(_encode_head(status, {"content-type": content_type}, len(body)) + body.encode())
+
     def wait_for_close(self) -> None:
         self.rfile.read()
 
@@ -101,9 +104,14 @@ def response_lost(exchange: Exchange) -> None:
     exchange.forward()
 
 
-def proxy_error(exchange: Exchange) -> None:
-    exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
-    exchange.wfile.write(_encode_head(500, {"content-type": "text/html"}, 0))
+def foreign(status: int) -> Fault:
+    """Responds with a page of its own, and forwards nothing."""
+
+    def apply(exchange: Exchange) -> None:
+        exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
+        exchange.respond(status, "text/html", "<html>")
+
+    return apply
 
 
 def shard_unavailable(exchange: Exchange) -> None:
@@ -111,7 +119,7 @@ def shard_unavailable(exchange: Exchange) -> None:
     exchange.rfile.read(int(exchange.headers.get("content-length", 0)))
     problem = {"type": "about:blank", "status": 503, "title": "Service Unavailable", "code": "shard_unavailable"}
     body = json.dumps(problem | {"detail": "the shard has no leader", "outcome": "not_committed", "retryable": True})
-    exchange.wfile.write(_encode_head(503, {"content-type": "application/problem+json"}, len(body)) + body.encode())
+    exchange.respond(503, "application/problem+json", body)
 
 
 class Proxy:

@@ -1,5 +1,6 @@
 """The table of cases for networks and errors. Each case runs with all callers at once."""
 
+import json
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -75,6 +76,7 @@ class Case:
 
 
 TLS = via(has_tls=True)
+FOREIGN_ERRORS = [via(proxy.foreign(status)) for status in (302, 403, 404, 500, 501, 522)]
 BRIEF = {"timeout": 1}
 ONCE = {"retries": 0}
 # The command waits for 40 % of this timeout.
@@ -88,8 +90,10 @@ CASES = {
     "dead_endpoint_first": Case("put", [dead, via()]),
     "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
-    "proxy_error_first": Case("get", [via(proxy.proxy_error), via()], options=ONCE),
-    "proxy_error_before_a_write": Case("put", [via(proxy.proxy_error), via()], options=ONCE),
+    "foreign_errors_before_a_read": Case("get", [*FOREIGN_ERRORS, via()], options=ONCE),
+    "foreign_errors_before_a_write": Case("put", [*FOREIGN_ERRORS, via()], options=ONCE),
+    "foreign_success_before_a_read": Case("get", [via(proxy.foreign(200)), via()], options=ONCE),
+    "foreign_success_before_a_write": Case("put", [via(proxy.foreign(200)), via()], options=ONCE),
     "final_dot": Case("get", [via(host="db.invalid.")]),
     "final_dot_in_allowed_hosts": Case("get", [via(host="dotted.invalid")]),
     "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
@@ -173,13 +177,45 @@ def test_bad_endpoints_leave_time_for_the_last(with_each_caller: Runner, bad: En
     with_each_caller(check)
 
 
-def test_a_silent_endpoint_is_passed_and_remembered(with_each_caller: Runner) -> None:
+@pytest.mark.parametrize("fault", [silent, proxy.foreign(404)], ids=["silent", "foreign"])
+def test_a_bad_endpoint_is_passed_and_remembered(with_each_caller: Runner, fault: proxy.Fault) -> None:
     def check(trial: Trial) -> None:
         trial.site.db.put(trial.key, SMALL)
-        first, count = trial.proxy(silent), 1 if trial.caller == "command" else 3
+        first, count = trial.proxy(fault), 1 if trial.caller == "command" else 3
         results = trial.run([first.url, trial.proxy().url], *count * [(trial.key, None)], **ONE_STANDSTILL)
         assert results == count * [Result(SMALL)]
         assert first.connections == 1
+
+    with_each_caller(check)
+
+
+@pytest.mark.parametrize(
+    "problem",
+    [
+        {"status": 409, "code": "upstream_error"},
+        {"status": 422, "code": "upstream_error"},
+        {"status": 409, "code": "conflict", "outcome": "failure"},
+    ],
+    ids=["409", "422", "other_outcome"],
+)
+def test_a_foreign_problem_neither_denies_nor_doubles_a_write(
+    with_each_caller: Runner, problem: dict[str, Any]
+) -> None:
+    """A gateway forwards the write, and then responds with an error that resembles one of TranDB."""
+
+    def check(trial: Trial) -> None:
+        written = []
+
+        def replace_response(exchange: proxy.Exchange) -> None:
+            exchange.forward()
+            written.append(trial.site.db.get(trial.key))
+            texts = {"type": "about:blank", "title": "Gateway", "detail": "no upstream", "retryable": False}
+            exchange.respond(problem["status"], "application/problem+json", json.dumps(texts | problem))
+
+        [result] = trial.run([trial.proxy(replace_response, healthy).url], (trial.key, SMALL))
+        assert result.error in (None, "unknown"), result.message
+        first, last = written[0], trial.site.db.get(trial.key)
+        assert first and last and first.version == last.version
 
     with_each_caller(check)
 

@@ -7,11 +7,10 @@ import { Failure } from "./response.js";
  */
 export function summarize(attempts, { key, prefix } = {}) {
   const last = attempts.at(-1);
-  const { isTransient, blamesEndpoint } = last.failure.details;
   const telling = attempts.reduce((best, next)=>rank(next) >= rank(best) ? next : best);
-  const isFinal = !isTransient && !blamesEndpoint;
+  const isFinal = !last.failure.details.isTransient && !last.failure.blamesEndpoint;
   let message = describe(last);
-  if (telling !== last && !(isFinal && last.failure.details.problem)) {
+  if (telling !== last && !isFinal) {
     message += `; another attempt got ${describe(telling)}`;
   }
   const notes = [];
@@ -36,7 +35,13 @@ export function summarize(attempts, { key, prefix } = {}) {
   };
 }
 /** Returns `false` if every endpoint has failed in a way that a retry does not change, such as by its certificate. */ export function maySucceedLater(attempts) {
-  return attempts.some(({ failure })=>failure.details.isTransient);
+  const latest = new Map(attempts.map(({ endpoint, failure })=>[
+      endpoint,
+      failure
+    ]));
+  return [
+    ...latest.values()
+  ].some(({ details })=>details.isTransient);
 }
 function describe({ endpoint, failure }) {
   return failure.details.problem ? failure.message : `${endpoint}: ${failure.message}`;

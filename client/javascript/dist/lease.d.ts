@@ -13,10 +13,11 @@ export declare class Lease {
     get intervalMs(): number;
     /** The time until the next renewal. It is not positive if that is due. */
     get dueInMs(): number;
-    /** Returns the options of a renewal. It waits for no other call, and leaves an unresponsive node in time. */
+    /** Returns the options of a renewal. It waits for no other call, and leaves a silent or slow node in time. */
     renewalOptions({ attemptTimeoutMs }: Settings): {
         priority: "high";
         attemptTimeoutMs: number;
+        ignoresProgress: true;
     };
     /** Records the creation by a request that began at `sentAt`. If that was slow, a renewal replaces it. */
     begin(sentAt: Moment, renew: () => Promise<unknown>): Promise<void>;

@@ -31,11 +31,12 @@ const ATTEMPT_TIMEOUT_MS_MIN = 1000;
   get #leftMs() {
     return this.#renewedAt ? this.#ttlMs * (1 - CLOCK_MARGIN) - ageMs(this.#renewedAt) : Infinity;
   }
-  /** Returns the options of a renewal. It waits for no other call, and leaves an unresponsive node in time. */ renewalOptions({ attemptTimeoutMs }) {
+  /** Returns the options of a renewal. It waits for no other call, and leaves a silent or slow node in time. */ renewalOptions({ attemptTimeoutMs }) {
     const shortMs = Math.max(this.#ttlMs / 4, ATTEMPT_TIMEOUT_MS_MIN);
     return {
       priority: "high",
-      attemptTimeoutMs: Math.min(attemptTimeoutMs, shortMs)
+      attemptTimeoutMs: Math.min(attemptTimeoutMs, shortMs),
+      ignoresProgress: true
     };
   }
   /** Records the creation by a request that began at `sentAt`. If that was slow, a renewal replaces it. */ async begin(sentAt, renew) {

@@ -19,7 +19,6 @@ const KEY_WITH_SLASH = /^\/keys\/[^/?]*%2F/;
   return new Failure(message, {
     code: "proxy_changes_path",
     isOpen: false,
-    isTransient: false,
-    blamesEndpoint: false
+    isTransient: false
   });
 }

@@ -9,8 +9,6 @@ interface FailureDetails extends ErrorDetails {
     readonly isUnsent?: boolean;
     /** Whether a retry at the same endpoint may succeed. */
     readonly isTransient: boolean;
-    /** Whether another endpoint may do better. */
-    readonly blamesEndpoint: boolean;
     readonly retryAfterMs?: number;
     readonly receipt?: string;
 }
@@ -18,6 +16,10 @@ interface FailureDetails extends ErrorDetails {
 export declare class Failure extends Error {
     readonly details: FailureDetails;
     constructor(message: string, details: FailureDetails);
+    /** Whether another endpoint may do better: TranDB has not answered, or the node cannot serve. */
+    get blamesEndpoint(): boolean;
+    /** Whether a check has failed, or the id was aborted. That is the outcome of the id, so it holds for all copies. */
+    get isConflict(): boolean;
     /** `isUnsent` says that the transport has sent no byte of the request. */
     static unanswered(message: string, isUnsent?: boolean): Failure;
     static ofNetwork(cause: unknown, isUnsent?: boolean): Failure;
@@ -28,8 +30,8 @@ export declare class Failure extends Error {
     /** Returns the error of a call that has changed nothing. */
     toError(message?: string): TranDBError;
 }
-/** Reads a response of which only the success matters. */
-export declare function readNothing(): void;
+/** Reads a response of which only the success matters. TranDB sends it with JSON, or without a body. */
+export declare function readNothing(response: HttpResponse): void;
 export declare function readJson<T>({ body }: HttpResponse): T;
 /** Returns the version in the `ETag`. A proxy that compresses may have weakened the tag. */
 export declare function readVersion(response: HttpResponse): string;

@@ -1,5 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // Interprets responses by the API's contract.
+//
+// An error is TranDB's if it is a problem with the response's status, a code and an outcome. A success is TranDB's if
+// it has the form that its request expects. Any other response proves nothing, and counts against its endpoint.
 import { decodeUtf8 } from "./bytes.js";
 import { ConflictError, TranDBError, UnavailableError } from "./errors.js";
 import { describeNetworkError, isCertificateFailure, isConnectFailure } from "./runtime.js";
@@ -11,12 +14,18 @@ export const RECEIPT_HEADER = "trandb-receipt";
   503,
   504
 ];
+const OUTCOMES = [
+  "not_committed",
+  "unknown"
+];
 /** A response to HEAD has no body, so its status must stand for the code. */ const CODES_OF_HEAD = {
+  400: "invalid_query",
   401: "unauthorized",
   403: "forbidden",
   404: "key_not_found",
   410: "cursor_expired",
-  421: "host_not_allowed"
+  421: "host_not_allowed",
+  503: "shard_unavailable"
 };
 /** A failed attempt. It never leaves the client. */ export class Failure extends Error {
   details;
@@ -24,12 +33,19 @@ export const RECEIPT_HEADER = "trandb-receipt";
     super(message);
     this.details = details;
   }
+  /** Whether another endpoint may do better: TranDB has not answered, or the node cannot serve. */ get blamesEndpoint() {
+    const { problem } = this.details;
+    return !problem || problem.code === "not_ready" || problem.code === "shard_unavailable";
+  }
+  /** Whether a check has failed, or the id was aborted. That is the outcome of the id, so it holds for all copies. */ get isConflict() {
+    const { problem } = this.details;
+    return problem?.code === "conflict" || problem?.code === "precondition_failed";
+  }
   /** `isUnsent` says that the transport has sent no byte of the request. */ static unanswered(message, isUnsent = false) {
     return new Failure(message, {
       isOpen: !isUnsent,
       isUnsent,
-      isTransient: true,
-      blamesEndpoint: true
+      isTransient: true
     });
   }
   static ofNetwork(cause, isUnsent = false) {
@@ -40,8 +56,7 @@ export const RECEIPT_HEADER = "trandb-receipt";
       cause,
       isOpen,
       isUnsent,
-      isTransient: !isRefused,
-      blamesEndpoint: true
+      isTransient: !isRefused
     };
     return new Failure((isRefused ? "a certificate was refused: " : "") + describeNetworkError(cause), details);
   }
@@ -49,8 +64,7 @@ export const RECEIPT_HEADER = "trandb-receipt";
     return new Failure(`the response ${what}`, {
       cause,
       isOpen: true,
-      isTransient: false,
-      blamesEndpoint: false
+      isTransient: false
     });
   }
   static ofProblem(problem, retryAfterMs, receipt) {
@@ -61,7 +75,6 @@ export const RECEIPT_HEADER = "trandb-receipt";
       receipt,
       isOpen: problem.outcome !== "not_committed",
       isTransient: problem.retryable,
-      blamesEndpoint: problem.code === "not_ready" || problem.code === "shard_unavailable",
       retryAfterMs: problem.retry_after_ms ?? retryAfterMs
     });
   }
@@ -71,20 +84,19 @@ export const RECEIPT_HEADER = "trandb-receipt";
       const problem = method === "HEAD" ? problemOfHead(status) : parseProblem(body);
       if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs, header(RECEIPT_HEADER));
     }
-    const isTransient = TRANSIENT_STATUSES.includes(status);
     const details = {
       status,
       isOpen: true,
-      isTransient,
-      blamesEndpoint: isTransient || status === 500,
+      isTransient: TRANSIENT_STATUSES.includes(status),
       retryAfterMs
     };
     return new Failure(`the response ${status} is not from TranDB, but perhaps from a proxy`, details);
   }
   /** Returns the error of a call that has changed nothing. */ toError(message = this.message) {
     const { problem, isTransient } = this.details;
-    const isConflict = problem?.status === 412 || problem?.status === 409 && problem.reason !== "session_required";
-    if (isConflict) return new ConflictError(`${message}.`, this.details);
+    if (this.isConflict && problem?.reason !== "session_required") {
+      return new ConflictError(`${message}.`, this.details);
+    }
     if (isTransient) return new UnavailableError(`${message}. Nothing was written: try again.`, this.details);
     return new TranDBError(`${message}.`, this.details);
   }
@@ -92,13 +104,14 @@ export const RECEIPT_HEADER = "trandb-receipt";
 function parseProblem(body) {
   try {
     const problem = JSON.parse(decodeUtf8(body));
-    return typeof problem.code === "string" ? problem : undefined;
+    return typeof problem.code === "string" && OUTCOMES.includes(problem.outcome) ? problem : undefined;
   } catch  {
     return undefined;
   }
 }
 function problemOfHead(status) {
-  const code = CODES_OF_HEAD[status] ?? (status === 503 ? "shard_unavailable" : "invalid_query");
+  const code = CODES_OF_HEAD[status];
+  if (code === undefined) return undefined;
   const detail = "A response to HEAD has no details. Use get to see them.";
   return {
     status,
@@ -108,7 +121,9 @@ function problemOfHead(status) {
     retryable: status === 503
   };
 }
-/** Reads a response of which only the success matters. */ export function readNothing() {}
+/** Reads a response of which only the success matters. TranDB sends it with JSON, or without a body. */ export function readNothing(response) {
+  if (response.body.length > 0) readJson(response);
+}
 export function readJson({ body }) {
   return JSON.parse(decodeUtf8(body));
 }

@@ -5,7 +5,7 @@ import { TranDBError, UnavailableError } from "./errors.js";
 import { maySucceedLater, summarize } from "./failed_attempts.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { blameProxy, needsProbe, PROBE } from "./proxy.js";
-import { Failure, readNothing } from "./response.js";
+import { Failure } from "./response.js";
 import { Semaphore } from "./semaphore.js";
 import { ageMs, backoffMs, moment, now, onAbort, sleep, startTimer } from "./time.js";
 import { PIECE_BYTES } from "./transport.js";
@@ -95,16 +95,18 @@ const RETRY_AFTER_MS_MAX = 5000;
           wasSlow
         };
       }
-      const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
+      const { blamesEndpoint, details: { isTransient, problem, retryAfterMs = 0 } } = outcome;
       isOpen ||= outcome.details.isOpen;
       failed.push({
         endpoint,
         failure: outcome
       });
-      // After a response that is not from TranDB, later calls go elsewhere.
-      if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
-      else if (!isTransient) this.#recordResponse(endpoint);
-      if (!isTransient && !blamesEndpoint || signal?.aborted) break;
+      if (signal?.aborted) break;
+      if (blamesEndpoint) endpoints.avoid(endpoint);
+      else if (!isTransient) {
+        this.#recordResponse(endpoint);
+        break;
+      }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
@@ -135,13 +137,13 @@ const RETRY_AFTER_MS_MAX = 5000;
     const probeCall = {
       ...PROBE,
       signal: call.signal,
-      read: readNothing
+      read: ()=>{}
     };
     const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
     if (probe instanceof Failure) {
-      const { isTransient, blamesEndpoint, code, problem, status } = probe.details;
-      // A proxy may answer only the probe with 500.
-      if (isTransient || blamesEndpoint && status !== 500 || code === "proxy_changes_path") return probe;
+      const { isTransient, problem, status = problem?.status } = probe.details;
+      // A proxy may refuse only the probe, whose path is no route.
+      if (isTransient || status === undefined) return probe;
       if (problem?.code === "route_not_found") this.#probed.add(endpoint);
     }
     return await this.#attempt(call, endpoint, silenceMs, deadline);
@@ -152,7 +154,8 @@ const RETRY_AFTER_MS_MAX = 5000;
       const length = call.body?.length ?? 0;
       const bufferedMs = length > PIECE_BYTES ? Math.min(length / BUFFERED_BYTES_PER_MS, silenceMs) : 0;
       let progressAt = bufferedMs > 0 ? now() : undefined;
-      const pending = this.transport.send(endpoint, this.#toRequest(call, ()=>progressAt = now()));
+      const onProgress = call.ignoresProgress ? ()=>{} : ()=>progressAt = now();
+      const pending = this.transport.send(endpoint, this.#toRequest(call, onProgress));
       let detach = ()=>{};
       const end = (outcome)=>{
         cancelTimer();

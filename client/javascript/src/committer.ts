@@ -1,19 +1,12 @@
 // Commits, and the resolution of their outcome if no response arrives.
 //
 // Every write is a transaction with an id, so a retry runs it once. If time runs out without a response, the client
-// aborts the id. That reply is final: the transaction has committed, or it never will.
+// aborts the id. That reply is final: the transaction has committed, or it never will. A commit has one id.
 
 import { type Acknowledgement, Acknowledgements, toMembers } from "./acknowledgements.ts";
 import { type CallOptions, checkId } from "./arguments.ts";
 import { newId } from "./bytes.ts";
-import {
-  ConflictError,
-  onCode,
-  ResultLostError,
-  TranDBError,
-  UnavailableError,
-  UnknownOutcomeError,
-} from "./errors.ts";
+import { onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import {
   type Committed,
   type EncodedOperations,
@@ -52,8 +45,8 @@ export type Outcome = "committed" | "not_committed" | "in_progress";
 const SERVER_TIMEOUT_MS_MAX = 60_000;
 const RESOLVE_TIMEOUT_MS_MIN = 5000;
 
-/** The statuses with which a transaction has run and failed. Every copy of it fails too. */
-const FINAL_STATUSES = [404, 409, 422];
+/** The statuses with which a transaction has run and failed. */
+const RUN_STATUSES = [404, 409, 422];
 
 /** The writes of a client. */
 export class Committer {
@@ -76,15 +69,7 @@ export class Committer {
     }
     if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
     if (!encoded.hasWrites) return await this.#read(encoded, signal);
-    for (let retry = 0;; retry++) {
-      try {
-        return await this.#sender.admit({ signal }, () => this.#write(encoded, undefined, signal));
-      } catch (error) {
-        // A repeated response reports any failure as a conflict without a cause. A new id shows the cause.
-        const lacksCause = error instanceof ConflictError && error.failed.length === 0 && !operations.checks?.length;
-        if (!lacksCause || retry >= this.#sender.settings.retries) throw error;
-      }
-    }
+    return await this.#sender.admit({ signal }, () => this.#write(encoded, undefined, signal));
   }
 
   /** Returns `null` if the server does not know the write. */
@@ -162,15 +147,16 @@ export class Committer {
     const status = result.failure?.details.problem?.status ?? 0;
     // A 403 is an outcome only if a claim has caused it.
     const isClaimed = result.failure?.details.problem?.reason === "claimed";
-    const isFinal = !result.failure || isClaimed || FINAL_STATUSES.includes(status);
-    if (!isFinal) this.#acknowledgements.restore(batch);
+    const hasRun = !result.failure || isClaimed || RUN_STATUSES.includes(status);
+    if (!hasRun) this.#acknowledgements.restore(batch);
     // An unanswered copy or a proxy's may still arrive, and the caller may repeat its own id. All need the outcome.
-    if ((isFinal || status === 413) && !result.isOpen && !result.wasSlow && ownId === undefined) {
+    if ((hasRun || status === 413) && !result.isOpen && !result.wasSlow && ownId === undefined) {
       const receipt = result.failure ? result.failure.details.receipt : result.response.header(RECEIPT_HEADER);
       this.#acknowledgements.add(id, operations.home, receipt);
     }
     if (!result.failure) return result.value;
-    if (isFinal) throw result.failure.toError(result.message);
+    // After an unanswered copy, only a conflict or an abort proves that the write has not happened.
+    if (result.failure.isConflict || (hasRun && !result.isOpen)) throw result.failure.toError(result.message);
     return await this.#settle(id, callWith([]), result, { id: ownId, signal });
   }
 

@@ -23,11 +23,10 @@ export function summarize(
   { key, prefix }: Target = {},
 ): { failure: Failure; message: string } {
   const last = attempts.at(-1)!;
-  const { isTransient, blamesEndpoint } = last.failure.details;
   const telling = attempts.reduce((best, next) => rank(next) >= rank(best) ? next : best);
-  const isFinal = !isTransient && !blamesEndpoint;
+  const isFinal = !last.failure.details.isTransient && !last.failure.blamesEndpoint;
   let message = describe(last);
-  if (telling !== last && !(isFinal && last.failure.details.problem)) {
+  if (telling !== last && !isFinal) {
     message += `; another attempt got ${describe(telling)}`;
   }
   const notes = [];
@@ -43,7 +42,8 @@ export function summarize(
 
 /** Returns `false` if every endpoint has failed in a way that a retry does not change, such as by its certificate. */
 export function maySucceedLater(attempts: readonly FailedAttempt[]): boolean {
-  return attempts.some(({ failure }) => failure.details.isTransient);
+  const latest = new Map(attempts.map(({ endpoint, failure }) => [endpoint, failure]));
+  return [...latest.values()].some(({ details }) => details.isTransient);
 }
 
 function describe({ endpoint, failure }: FailedAttempt): string {

@@ -51,10 +51,12 @@ export class Lease {
     return this.#renewedAt ? this.#ttlMs * (1 - CLOCK_MARGIN) - ageMs(this.#renewedAt) : Infinity;
   }
 
-  /** Returns the options of a renewal. It waits for no other call, and leaves an unresponsive node in time. */
-  renewalOptions({ attemptTimeoutMs }: Settings): { priority: "high"; attemptTimeoutMs: number } {
+  /** Returns the options of a renewal. It waits for no other call, and leaves a silent or slow node in time. */
+  renewalOptions(
+    { attemptTimeoutMs }: Settings,
+  ): { priority: "high"; attemptTimeoutMs: number; ignoresProgress: true } {
     const shortMs = Math.max(this.#ttlMs / 4, ATTEMPT_TIMEOUT_MS_MIN);
-    return { priority: "high", attemptTimeoutMs: Math.min(attemptTimeoutMs, shortMs) };
+    return { priority: "high", attemptTimeoutMs: Math.min(attemptTimeoutMs, shortMs), ignoresProgress: true };
   }
 
   /** Records the creation by a request that began at `sentAt`. If that was slow, a renewal replaces it. */

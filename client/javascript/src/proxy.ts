@@ -24,5 +24,5 @@ export function blameProxy(request: HttpRequest, failure: Failure): Failure | un
   if (!isDecoded) return undefined;
   const message = "a proxy decodes %2F in paths, so a key with a slash does not reach the server. " +
     "Let it pass the path on unchanged: in nginx, proxy_pass must end with the host or the port";
-  return new Failure(message, { code: "proxy_changes_path", isOpen: false, isTransient: false, blamesEndpoint: false });
+  return new Failure(message, { code: "proxy_changes_path", isOpen: false, isTransient: false });
 }

@@ -1,4 +1,7 @@
 // Interprets responses by the API's contract.
+//
+// An error is TranDB's if it is a problem with the response's status, a code and an outcome. A success is TranDB's if
+// it has the form that its request expects. Any other response proves nothing, and counts against its endpoint.
 
 import { decodeUtf8 } from "./bytes.ts";
 import { ConflictError, type ErrorDetails, type Problem, TranDBError, UnavailableError } from "./errors.ts";
@@ -10,13 +13,17 @@ export const RECEIPT_HEADER = "trandb-receipt";
 /** The statuses of proxies whose backend is down or overloaded. */
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
 
+const OUTCOMES = ["not_committed", "unknown"];
+
 /** A response to HEAD has no body, so its status must stand for the code. */
 const CODES_OF_HEAD: Readonly<Record<number, string>> = {
+  400: "invalid_query",
   401: "unauthorized",
   403: "forbidden",
   404: "key_not_found",
   410: "cursor_expired",
   421: "host_not_allowed",
+  503: "shard_unavailable",
 };
 
 interface FailureDetails extends ErrorDetails {
@@ -26,8 +33,6 @@ interface FailureDetails extends ErrorDetails {
   readonly isUnsent?: boolean;
   /** Whether a retry at the same endpoint may succeed. */
   readonly isTransient: boolean;
-  /** Whether another endpoint may do better. */
-  readonly blamesEndpoint: boolean;
   readonly retryAfterMs?: number;
   readonly receipt?: string;
 }
@@ -41,21 +46,33 @@ export class Failure extends Error {
     this.details = details;
   }
 
+  /** Whether another endpoint may do better: TranDB has not answered, or the node cannot serve. */
+  get blamesEndpoint(): boolean {
+    const { problem } = this.details;
+    return !problem || problem.code === "not_ready" || problem.code === "shard_unavailable";
+  }
+
+  /** Whether a check has failed, or the id was aborted. That is the outcome of the id, so it holds for all copies. */
+  get isConflict(): boolean {
+    const { problem } = this.details;
+    return problem?.code === "conflict" || problem?.code === "precondition_failed";
+  }
+
   /** `isUnsent` says that the transport has sent no byte of the request. */
   static unanswered(message: string, isUnsent = false): Failure {
-    return new Failure(message, { isOpen: !isUnsent, isUnsent, isTransient: true, blamesEndpoint: true });
+    return new Failure(message, { isOpen: !isUnsent, isUnsent, isTransient: true });
   }
 
   static ofNetwork(cause: unknown, isUnsent = false): Failure {
     if (cause instanceof Failure) return cause;
     const isRefused = isCertificateFailure(cause);
     const isOpen = !isUnsent && !isRefused && !isConnectFailure(cause);
-    const details = { cause, isOpen, isUnsent, isTransient: !isRefused, blamesEndpoint: true };
+    const details = { cause, isOpen, isUnsent, isTransient: !isRefused };
     return new Failure((isRefused ? "a certificate was refused: " : "") + describeNetworkError(cause), details);
   }
 
   static invalid(what: string, cause?: unknown): Failure {
-    return new Failure(`the response ${what}`, { cause, isOpen: true, isTransient: false, blamesEndpoint: false });
+    return new Failure(`the response ${what}`, { cause, isOpen: true, isTransient: false });
   }
 
   static ofProblem(problem: Problem, retryAfterMs?: number, receipt?: string): Failure {
@@ -66,7 +83,6 @@ export class Failure extends Error {
       receipt,
       isOpen: problem.outcome !== "not_committed",
       isTransient: problem.retryable,
-      blamesEndpoint: problem.code === "not_ready" || problem.code === "shard_unavailable",
       retryAfterMs: problem.retry_after_ms ?? retryAfterMs,
     });
   }
@@ -78,16 +94,16 @@ export class Failure extends Error {
       const problem = method === "HEAD" ? problemOfHead(status) : parseProblem(body);
       if (problem?.status === status) return Failure.ofProblem(problem, retryAfterMs, header(RECEIPT_HEADER));
     }
-    const isTransient = TRANSIENT_STATUSES.includes(status);
-    const details = { status, isOpen: true, isTransient, blamesEndpoint: isTransient || status === 500, retryAfterMs };
+    const details = { status, isOpen: true, isTransient: TRANSIENT_STATUSES.includes(status), retryAfterMs };
     return new Failure(`the response ${status} is not from TranDB, but perhaps from a proxy`, details);
   }
 
   /** Returns the error of a call that has changed nothing. */
   toError(message: string = this.message): TranDBError {
     const { problem, isTransient } = this.details;
-    const isConflict = problem?.status === 412 || (problem?.status === 409 && problem.reason !== "session_required");
-    if (isConflict) return new ConflictError(`${message}.`, this.details);
+    if (this.isConflict && problem?.reason !== "session_required") {
+      return new ConflictError(`${message}.`, this.details);
+    }
     if (isTransient) return new UnavailableError(`${message}. Nothing was written: try again.`, this.details);
     return new TranDBError(`${message}.`, this.details);
   }
@@ -96,20 +112,23 @@ export class Failure extends Error {
 function parseProblem(body: Uint8Array): Problem | undefined {
   try {
     const problem = JSON.parse(decodeUtf8(body));
-    return typeof problem.code === "string" ? problem : undefined;
+    return typeof problem.code === "string" && OUTCOMES.includes(problem.outcome) ? problem : undefined;
   } catch {
     return undefined;
   }
 }
 
-function problemOfHead(status: number): Problem {
-  const code = CODES_OF_HEAD[status] ?? (status === 503 ? "shard_unavailable" : "invalid_query");
+function problemOfHead(status: number): Problem | undefined {
+  const code = CODES_OF_HEAD[status];
+  if (code === undefined) return undefined;
   const detail = "A response to HEAD has no details. Use get to see them.";
   return { status, code, detail, outcome: "not_committed", retryable: status === 503 };
 }
 
-/** Reads a response of which only the success matters. */
-export function readNothing(): void {}
+/** Reads a response of which only the success matters. TranDB sends it with JSON, or without a body. */
+export function readNothing(response: HttpResponse): void {
+  if (response.body.length > 0) readJson(response);
+}
 
 export function readJson<T>({ body }: HttpResponse): T {
   return JSON.parse(decodeUtf8(body));

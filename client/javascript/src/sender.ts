@@ -5,7 +5,7 @@ import { type Problem, TranDBError, UnavailableError } from "./errors.ts";
 import { type FailedAttempt, maySucceedLater, summarize, type Target } from "./failed_attempts.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
-import { Failure, readNothing } from "./response.ts";
+import { Failure } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, type Moment, moment, now, onAbort, sleep, startTimer } from "./time.ts";
@@ -22,6 +22,8 @@ const BUFFERED_BYTES_PER_MS = 1000;
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
   readonly signal?: AbortSignal;
+  /** Whether an attempt ends after `attemptTimeoutMs` even while bytes arrive. */
+  readonly ignoresProgress?: boolean;
   /** The moment of the first copy of a write. It limits the retries. */
   readonly firstSent?: Moment;
   /** Receives the response of each attempt, whatever its status. */
@@ -139,13 +141,15 @@ export class Sender {
         this.#recordResponse(endpoint);
         return { value: outcome.value, response: outcome.response, isOpen, wasSlow };
       }
-      const { isTransient, blamesEndpoint, problem, retryAfterMs = 0 } = outcome.details;
+      const { blamesEndpoint, details: { isTransient, problem, retryAfterMs = 0 } } = outcome;
       isOpen ||= outcome.details.isOpen;
       failed.push({ endpoint, failure: outcome });
-      // After a response that is not from TranDB, later calls go elsewhere.
-      if (blamesEndpoint ? !signal?.aborted : !problem) endpoints.avoid(endpoint);
-      else if (!isTransient) this.#recordResponse(endpoint);
-      if ((!isTransient && !blamesEndpoint) || signal?.aborted) break;
+      if (signal?.aborted) break;
+      if (blamesEndpoint) endpoints.avoid(endpoint);
+      else if (!isTransient) {
+        this.#recordResponse(endpoint);
+        break;
+      }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
@@ -179,12 +183,12 @@ export class Sender {
     silenceMs: number,
     deadline: number,
   ): Promise<Success<T> | Failure> {
-    const probeCall = { ...PROBE, signal: call.signal, read: readNothing };
+    const probeCall = { ...PROBE, signal: call.signal, read: () => {} };
     const probe = await this.#attempt(probeCall, endpoint, silenceMs, deadline);
     if (probe instanceof Failure) {
-      const { isTransient, blamesEndpoint, code, problem, status } = probe.details;
-      // A proxy may answer only the probe with 500.
-      if (isTransient || (blamesEndpoint && status !== 500) || code === "proxy_changes_path") return probe;
+      const { isTransient, problem, status = problem?.status } = probe.details;
+      // A proxy may refuse only the probe, whose path is no route.
+      if (isTransient || status === undefined) return probe;
       if (problem?.code === "route_not_found") this.#probed.add(endpoint);
     }
     return await this.#attempt(call, endpoint, silenceMs, deadline);
@@ -197,7 +201,8 @@ export class Sender {
       const length = call.body?.length ?? 0;
       const bufferedMs = length > PIECE_BYTES ? Math.min(length / BUFFERED_BYTES_PER_MS, silenceMs) : 0;
       let progressAt = bufferedMs > 0 ? now() : undefined;
-      const pending = this.transport.send(endpoint, this.#toRequest(call, () => progressAt = now()));
+      const onProgress = call.ignoresProgress ? () => {} : () => progressAt = now();
+      const pending = this.transport.send(endpoint, this.#toRequest(call, onProgress));
       let detach = () => {};
       const end = (outcome: Success<T> | Failure) => {
         cancelTimer();

@@ -83,6 +83,27 @@ test("with fetch, an attempt lasts while its response arrives, up to the call's 
   await assert.rejects(client.get("k"), /not ended within the call's timeoutMs/);
 });
 
+test("a renewal leaves an endpoint that drips", async (t) => {
+  const { client, url } = await start(t);
+  const { id } = await client.session({ ttl: 100, keepAlive: false });
+  const advance = stopTime(t);
+  const dripping = http.createServer(async (_, response) => {
+    response.writeHead(409, { "content-type": "application/problem+json" });
+    for (const stepMs of [300, 300]) await new Promise((next) => response.write(" ", next)).then(() => advance(stepMs));
+    response.end(await problem(409, "conflict", { reason: "session_ended" }).text());
+  });
+  const options = { attemptTimeoutMs: 500, retries: 0 };
+  const session = open(t, [await listen(t, dripping), url], options).sessionById(id);
+  assert.equal(await session.renew(), true);
+});
+
+test("a page of a gateway is no renewal", async (t) => {
+  const { client } = await start(t);
+  const { id } = await client.session({ keepAlive: false });
+  const gateway = await listen(t, http.createServer((_, response) => response.end("<html>")));
+  await assert.rejects(open(t, gateway).sessionById(id).renew(), /not valid for this request/);
+});
+
 test("an attempt lasts while its request leaves", async (t) => {
   const advance = stopTime(t);
   const { connect } = net;

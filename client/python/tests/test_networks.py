@@ -374,3 +374,29 @@ def test_a_watch_outlasts_the_renewal_of_its_token(tmp_path):
 
         eventually(write)
         assert watch.next(TIMEOUT).changes[0].key == "a/1"
+
+
+def test_a_renewal_leaves_an_endpoint_that_drips(server):
+    def drip(listener):
+        with suppress(OSError), listener.accept()[0] as connection:
+            connection.recv(65_536)
+            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\n")
+            while not done.wait(0.1):
+                connection.sendall(b" ")
+
+    done = threading.Event()
+    with ExitStack() as stack:
+        stack.callback(done.set)
+        listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        threading.Thread(target=drip, args=[listener], daemon=True).start()
+        # Calls take the endpoints in turn, so the renewal begins at the second.
+        db = stack.enter_context(trandb.Client([server.url, f"127.0.0.1:{listener.getsockname()[1]}"], **PATIENT))
+        assert db.session(ttl=12, keep_alive=False).renew()
+
+
+def test_a_page_of_a_gateway_is_no_renewal(server):
+    async def replace_renewal(request, forward):
+        return httpx.Response(200, text="<html>") if request.url.path.endswith("/renew") else await forward(request)
+
+    with server.client(**PATIENT, transport=Network(replace_renewal)) as db, pytest.raises(trandb.UnknownOutcomeError):
+        db.session(keep_alive=False).renew()

@@ -26,6 +26,11 @@ class Deadline:
         self.connect_timeout = connect_timeout
         """The time for a new connection, with the lookup of its name."""
 
+    def limit_to(self, seconds: float) -> None:
+        """Limits the whole attempt, whatever its progress."""
+        self._limit = min(self._limit, self.began_at + seconds)
+        self.at = min(self.at, self._limit)
+
     def extend(self) -> None:
         """Records that bytes were sent or received."""
         self.at = min(now() + self._patience, self._limit)

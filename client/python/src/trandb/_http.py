@@ -1,4 +1,8 @@
-"""Requests, responses, and the meaning of a failed attempt. Nothing here does I/O."""
+"""Requests, responses, and the meaning of a failed attempt. Nothing here does I/O.
+
+An error is TranDB's if it is a problem with the response's status, a code and an outcome. A success is TranDB's if it
+has the form that its request expects. Any other response proves nothing, and counts against its endpoint.
+"""
 
 import json
 import math
@@ -54,6 +58,7 @@ class Request:
     needs_exact_path: bool = False
     """Whether a proxy that decodes `%2F` would falsify it without an error."""
     attempt_timeout: float = math.inf
+    """The time after which an attempt ends, even while bytes arrive."""
     deadline: float = math.inf
 
 
@@ -116,9 +121,7 @@ class Response:
                 problem["detail"] = "the server is too old, or a proxy has changed the path, as by decoding %2F"
             return Failure.of_problem(problem, retry_after)
         message = f"the response {self.status} is not from TranDB, but perhaps from a proxy"
-        is_transient = self.status in _TRANSIENT_STATUSES
-        is_unfit = self.status == 500
-        return Failure(message, is_open=True, is_transient=is_transient, is_unfit=is_unfit, retry_after=retry_after)
+        return Failure(message, is_open=True, is_transient=self.status in _TRANSIENT_STATUSES, retry_after=retry_after)
 
     def _problem(self) -> Json | None:
         if not self.headers.get("content-type", "").lower().startswith("application/problem+json"):
@@ -127,7 +130,8 @@ class Response:
             problem = dict(json.loads(self.body))
         except (TypeError, ValueError):
             return None
-        return problem if problem.get("status") == self.status and {"code", "outcome"} <= problem.keys() else None
+        is_complete = isinstance(problem.get("code"), str) and problem.get("outcome") in ("not_committed", "unknown")
+        return problem if is_complete and problem.get("status") == self.status else None
 
 
 class Failure(Exception):
@@ -140,7 +144,6 @@ class Failure(Exception):
         is_open: bool,
         is_transient: bool,
         is_untrusted: bool = False,
-        is_unfit: bool = False,
         retry_after: float = 0,
         problem: Json | None = None,
     ) -> None:
@@ -150,8 +153,8 @@ class Failure(Exception):
         self.is_transient = is_transient
         self.is_untrusted = is_untrusted
         """Whether TLS has refused a certificate."""
-        self.is_unfit = is_unfit or is_untrusted
-        """Whether only another endpoint may do better."""
+        self.is_unfit = is_untrusted or not (problem or is_transient)
+        """Whether only another endpoint may do better, as after a response that is not TranDB's."""
         self.retry_after = min(retry_after, _RETRY_AFTER_MAX)
         self.problem = problem or {}
 
@@ -173,7 +176,7 @@ class Failure(Exception):
     @property
     def blames_endpoint(self) -> bool:
         """Whether later calls should avoid the endpoint."""
-        return self.is_transient and self.problem.get("code") in (None, "not_ready", "shard_unavailable")
+        return self.problem.get("code") in (None, "not_ready", "shard_unavailable")
 
     @property
     def fails_over(self) -> bool:

@@ -189,9 +189,10 @@ class Sender:
         state, deadline = self.state, min(now() + timeout, request.deadline)
         # A write without an id cannot be repeated, so an early end gains nothing.
         patience = timeout if request.effect is Effect.WRITE else self.settings.attempt_timeout
-        patience = min(patience, request.attempt_timeout, 0.4 * attempts.age_max)
+        patience = min(patience, 0.4 * attempts.age_max)
 
         async def attempt(endpoint: Endpoint, deadline: Deadline) -> T:
+            deadline.limit_to(request.attempt_timeout)
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
             response = await state.runtime.network.exchange(endpoint, request, deadline)

@@ -59,7 +59,7 @@ class AsyncSession(AsyncHolding):
         """Begins the time to live again. Returns `False` if the session has ended."""
 
         def parse(response: Response) -> None:
-            response.expect(200)
+            response.json()
             self._lease.extend(response.sent_at)
 
         self._sender.check_open()
