@@ -1,7 +1,12 @@
 import { kindOf } from "./arguments.ts";
 import { decodeValidUtf8 } from "./bytes.ts";
-import type { KeyValue } from "./entry.ts";
 import { InvalidArgumentError } from "./errors.ts";
+
+/** A value, and its key for messages. */
+interface Stored {
+  readonly key: string;
+  readonly value: Uint8Array;
+}
 
 const EXACT_KINDS = ["Null", "Boolean", "String", "Array", "Object"];
 /** Matches every text that has an integer beyond 2⁵³ or an infinite number, and few others. */
@@ -47,12 +52,12 @@ function refuseInexact(this: Record<string, unknown>, name: string, value: unkno
 }
 
 /** Like `JSON.parse`, but refuses values that would change, or that the other clients refuse. */
-export function fromJson<T>(found: KeyValue | null): T | null {
+export function fromJson<T>(found: Stored | null): T | null {
   return found ? parseExactly(found, false) : null;
 }
 
 /** Like `fromJson`. With `allowsBigints`, each large integer that a number cannot write back becomes a `bigint`. */
-export function parseExactly<T>(found: KeyValue, allowsBigints: boolean): T {
+export function parseExactly<T>(found: Stored, allowsBigints: boolean): T {
   const text = jsonTextOf(found);
   const value = JSON.parse(text);
   const refuse = (what: string, advice = "parse its text") =>
@@ -75,7 +80,7 @@ function reviveBigint(_name: string, value: unknown): unknown {
 }
 
 /** Decodes a value for `JSON.parse`. Invalid bytes throw the same class of error as invalid JSON. */
-export function jsonTextOf({ key, value }: KeyValue): string {
+export function jsonTextOf({ key, value }: Stored): string {
   const text = decodeValidUtf8(value);
   if (text === undefined) throw new SyntaxError(`The value of ${JSON.stringify(key)} is not JSON: it is not UTF-8.`);
   return text;
