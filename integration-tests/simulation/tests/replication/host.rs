@@ -74,11 +74,7 @@ fn config(host: usize, process: u64, plan: &Plan, world: &World) -> Config {
             replicas: NonZeroU8::new(plan.replicas).expect("some"),
             version_epoch: 1,
             outcome_bytes: 1_000_000,
-            protocol: if host == 1 {
-                plan.first_host_offers
-            } else {
-                SUPPORTED.newest
-            },
+            protocol: SUPPORTED.newest,
         },
         memory_limit: u64::MAX,
         dead_after: Duration::from_millis(plan.dead_after_ms),

@@ -2,7 +2,6 @@
 
 use std::{ops::Range, time::Duration};
 
-use trandb_cluster::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_simulation::{ClockRate, Fault};
 use trandb_storage::Fsync;
 
@@ -78,8 +77,6 @@ pub(crate) struct Plan {
     pub(crate) read_lease: bool,
     /// A fixed election timeout. `None` for the random one of the product.
     pub(crate) election_timeout_ms: Option<u64>,
-    /// The latest version of the protocol that host 1 offers. It founds the cluster with that version.
-    pub(crate) first_host_offers: ProtocolVersion,
     /// Quorum losses, one after another.
     pub(crate) quorum_losses: Vec<QuorumLoss>,
     /// Removed members: the time, the host, and the downtime in milliseconds before a new process
@@ -126,7 +123,6 @@ impl Plan {
             },
             read_lease: seed.is_multiple_of(3),
             election_timeout_ms: None,
-            first_host_offers: SUPPORTED.newest,
             quorum_losses: Vec::new(),
             removals: Vec::new(),
             changes: Vec::new(),

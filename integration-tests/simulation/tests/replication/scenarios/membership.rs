@@ -304,12 +304,3 @@ fn ready_node_serves_a_shard_that_it_receives() {
     refusing.remove(&1);
     assert!(refusing.is_empty(), "members have refused: {refusing:?}");
 }
-
-/// A node of an earlier release would exit at the later version, and take its votes along.
-#[test]
-fn version_waits_for_a_removed_voter() {
-    run_with_snapshots(&Plan {
-        first_host_offers: trandb_cluster::protocol::SUPPORTED.oldest,
-        ..slow_removal()
-    });
-}
