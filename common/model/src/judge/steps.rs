@@ -487,9 +487,10 @@ fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Op
         (Query::Values(_), Reply::Rows(found)) => {
             Fact::Shows(view(query.keys(), found, TtlShown::Never))
         }
-        (Query::Backup, Reply::Rows(found)) => {
-            Fact::Shows(view(query.keys(), found, TtlShown::OfCopy))
-        }
+        (Query::Backup, Reply::Rows(found)) => Fact::Shows(View {
+            hides_due_keys: true,
+            ..view(query.keys(), found, TtlShown::OfCopy)
+        }),
         (Query::Page(page), Reply::Rows(found)) => {
             Fact::Shows(view_of(&Read::Page(page.clone()), found, ttl))
         }
