@@ -92,6 +92,7 @@ pub(crate) async fn deliver<S: StateMachine>(
             {
                 return Err(Refusal::WrongEpoch { here });
             }
+            Lookup::New if has_another_leader(slot, from) => return Err(Refusal::Busy),
             Lookup::New => create(Source::Empty).await?,
             Lookup::SuccessorOf(outdated) => {
                 match Box::pin(outdated.handle_for_successor(&request)).await? {
@@ -104,6 +105,13 @@ pub(crate) async fn deliver<S: StateMachine>(
             }
         }
     }
+}
+
+/// Whether the slot's replica has an active leader other than `from`. It must then not be replaced: a node that starts
+/// from an old copy of its disk may have elected itself. A rightful leader succeeds once the other one has gone silent.
+fn has_another_leader<S: StateMachine>(slot: &ReplicaSlot<S>, from: NodeId) -> bool {
+    let status = slot.replica().map(|replica| replica.status());
+    status.is_some_and(|status| status.leader_is_active && status.leader != Some(from))
 }
 
 /// Creates the requested replicas, one after another.
