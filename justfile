@@ -96,6 +96,7 @@ _lint-python: _python-client
     {{ in_python }} cd integration-tests/releases && ruff format --check && ruff check && \
         mypy --cache-dir {{ python_tools }}/mypy-releases
     {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
+    {{ in_python }} cd docker/dist/tests && mypy --cache-dir {{ python_tools }}/mypy-dist .
     {{ in_python }} cd integration-tests/monitoring && ruff check \
         --exclude conftest.py,pictures.py,servers.py,test_access.py,test_doctor.py,test_keys.py,test_overview.py,test_prometheus.py
 
@@ -119,7 +120,7 @@ workflow-check:
         --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
     actionlint
     shellcheck .ci/{install-packages,run,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
-        docker/dist/{image,pack,tests/base-image}
+        docker/dist/{image,pack,repack,tests/base-image}
 
 _checks-test: _python-client
     {{ in_python }} cd .ci/checks && python -B -m pytest -p no:cacheprovider --quiet
@@ -488,7 +489,7 @@ _static-binary TARGET=host *FLAGS:
 publish-check:
     @{{ checks }} publish-check
 
-# Build archives and Debian packages for Linux into target/dist (needs Debian or Ubuntu); `just dist amd64`: only these
+# Build tarballs, Debian packages, wheels and npm packages into target/dist (needs Debian or Ubuntu, Python and npm); `just dist amd64`: only these
 [group('publishing')]
 dist *ARCHITECTURES="amd64 arm64":
     #!/usr/bin/env bash
@@ -506,7 +507,18 @@ dist *ARCHITECTURES="amd64 arm64":
         docker/dist/pack "$architecture" "{{ target_dir }}/$cpu-unknown-linux-gnu/shipped" \
             {{ shipped }}/trandb-dist {{ target_dir }}/dist
     done
-    cd {{ target_dir }}/dist
+    just _dist-packages
+
+# Adds the wheels, the npm packages and the checksums to the tarballs in target/dist
+_dist-packages: (_python-tools "pack" "--requirement docker/dist/requirements.txt")
+    #!/usr/bin/env bash
+    set -euo pipefail
+    PATH={{ dist_tools }}/pack/bin:$PATH
+    dist={{ quote(absolute_path(target_dir / "dist")) }}
+    for tarball in "$dist"/*.tar.gz; do docker/dist/repack "$tarball"; done
+    (cd client/python && hatchling build --target wheel --directory "$dist")
+    npm pack --loglevel warn --pack-destination "$dist" ./client/javascript
+    cd "$dist"
     sha256sum trandb* | tee SHA256SUMS
 
 # Builds the three programs for Linux, with a cross compiler if this machine has another CPU
