@@ -188,6 +188,9 @@ pub use update::{KeyUpdate, SetTtl};
 pub use watch::{FullWatch, FullWatchEvent, Watch, WatchEvent, WatchEventKind, WatchStream};
 pub use write::{Delete, Put};
 
+/// The version of this client.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 /// Compiles the README's example.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

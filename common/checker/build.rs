@@ -1,4 +1,4 @@
-//! Sets `PROGRAM_VERSION`, the text of `--version`, such as `0.1.0 (d0e35a8)`.
+//! Sets `PROGRAM_COMMIT`, such as `d0e35a8`, and `PROGRAM_VERSION`, the text of `--version`: `VERSION (COMMIT)`.
 //!
 //! All three programs share this build script. It is in the checker's folder because that crate is packaged alone.
 //! Its variables do not begin with `TRANDB_`: `cargo run` passes them on, and the server would report them as unknown.
@@ -18,6 +18,7 @@ pub(crate) fn main() {
         find_commit().unwrap_or_else(|| "unknown commit".to_owned())
     };
     let version = env!("CARGO_PKG_VERSION");
+    println!("cargo::rustc-env=PROGRAM_COMMIT={build}");
     println!("cargo::rustc-env=PROGRAM_VERSION={version} ({build})");
 }
 

@@ -2,8 +2,8 @@
 
 use std::{
     fs::File,
-    io::{BufRead as _, BufReader},
-    net::{SocketAddr, TcpListener},
+    io::{BufRead as _, BufReader, Write as _},
+    net::{SocketAddr, TcpListener, TcpStream},
     os::unix::net::UnixDatagram,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
@@ -37,6 +37,14 @@ fn is_alive(address: SocketAddr) -> bool {
     asked.expect("the binary runs").success()
 }
 
+/// Returns the response to a GET, with its head.
+fn get(address: SocketAddr, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("a connection");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).expect("sent");
+    std::io::read_to_string(stream).expect("a response")
+}
+
 /// Starts a server with this standard error, to which it logs immediately, and waits until it
 /// serves.
 fn assert_serves_with(standard_error: Stdio) {
@@ -68,7 +76,7 @@ fn server_survives_a_closed_log_pipe() {
 }
 
 #[test]
-fn plain_start_names_the_page_and_the_lack_of_a_directory() {
+fn plain_start_names_the_page_the_release_and_the_lack_of_a_directory() {
     let address = free_address();
     let child = Command::new(BINARY)
         .args(["--listen", &address.to_string()])
@@ -76,12 +84,23 @@ fn plain_start_names_the_page_and_the_lack_of_a_directory() {
         .spawn();
     let mut server = Server(child.expect("the binary runs"));
     let lines = BufReader::new(server.0.stderr.take().expect("piped")).lines();
-    let lines = lines.map_while(Result::ok);
-    let log: String = lines
-        .take_while(|line| !line.contains(r#""message":"ready""#))
-        .collect();
+    let mut log = String::new();
+    for line in lines.map_while(Result::ok) {
+        log += &line;
+        if line.contains(r#""message":"ready""#) {
+            break;
+        }
+    }
     assert!(log.contains(&format!("http://{address}/")), "{log}");
     assert!(log.contains("data is not kept"), "{log}");
+
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("PROGRAM_COMMIT"));
+    let fields = format!(r#""version":"{version}","commit":"{commit}""#);
+    for json in [log, get(address, "/cluster"), get(address, "/diagnostics")] {
+        assert!(json.contains(&fields), "{json}");
+    }
+    let metric = format!(r#"trandb_build_info{{version="{version}",commit="{commit}"}} 1"#);
+    assert!(get(address, "/metrics").contains(&metric));
 }
 
 #[test]

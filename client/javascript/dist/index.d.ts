@@ -22,5 +22,6 @@ export type { Snapshot, SnapshotOptions } from "./snapshot.js";
 export type { Stale, StaleOptions, StaleReader } from "./stale.js";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.js";
 export { key, type KeyPart, parseKey } from "./tuple_key.js";
+export { VERSION } from "./version.js";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.js";
 export type { ConditionalOptions, DeleteRangeOptions, KeyValues, PutOptions } from "./writer.js";

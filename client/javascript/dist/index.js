@@ -11,3 +11,4 @@ export { Entry, fencingToken, KeyValue } from "./entry.js";
 export { ConflictError, InvalidArgumentError, LeaseEndedError, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError, UnmetConditionError } from "./errors.js";
 export { compareKeys } from "./range.js";
 export { key, parseKey } from "./tuple_key.js";
+export { VERSION } from "./version.js";

@@ -34,5 +34,6 @@ export type { Snapshot, SnapshotOptions } from "./snapshot.ts";
 export type { Stale, StaleOptions, StaleReader } from "./stale.ts";
 export type { RangeOptions, Transaction, TransactionOptions } from "./transaction.ts";
 export { key, type KeyPart, parseKey } from "./tuple_key.ts";
+export { VERSION } from "./version.ts";
 export type { Change, Watch, WatchEvent, WatchOptions } from "./watch.ts";
 export type { ConditionalOptions, DeleteRangeOptions, KeyValues, PutOptions } from "./writer.ts";

@@ -49,13 +49,6 @@ for (const source of [archive, gitUrl]) {
   });
 }
 
-test("both manifests have the version of the workspace", async () => {
-  const [, version] = /^version = "(.+)"$/m.exec(await readFile(join(ROOT, "Cargo.toml"), "utf8"));
-  for (const folder of [ROOT, PACKAGE]) {
-    assert.equal(JSON.parse(await readFile(join(folder, "package.json"), "utf8")).version, version);
-  }
-});
-
 test("the sources import each other in no circle, not even for types", async () => {
   const imports = new Map();
   for (const name of await readdir(join(PACKAGE, "src"))) {

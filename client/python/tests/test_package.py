@@ -1,6 +1,5 @@
 """The package as a user gets it: installed outside the checkout, in a fresh environment."""
 
-import re
 import shutil
 import subprocess
 import sys
@@ -52,10 +51,3 @@ def test_the_installed_package_runs_the_readme(server, tmp_path, monkeypatch, so
     assert len([line for line in example.splitlines() if line]) == 5 and "127.0.0.1:8080" in example
     example = example.replace("127.0.0.1:8080", server.url.removeprefix("http://"))
     assert run(python, "-c", example, cwd=tmp_path) == "Ada\n"
-
-
-def test_the_version_is_that_of_the_workspace():
-    def version(path):
-        return re.search(r'^version = "(.+)"$', path.read_text(), re.MULTILINE)[1]
-
-    assert version(PACKAGE / "pyproject.toml") == version(ROOT / "Cargo.toml")

@@ -164,6 +164,12 @@ pub struct ClusterOverview {
     /// The problems that keep shards from taking writes or from having all replicas; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<NodeProblem>,
+    /// The release of this server; absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The commit of this server, as `--version` prints it; absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
 }
 
 impl From<ClusterReport> for ClusterOverview {

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct Diagnostics {
     /// The release of the server.
     pub version: String,
+    /// The commit of this server, as `--version` prints it; absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The machine's clock, in milliseconds since 1970.
     pub time_ms: u64,
     /// The memory of the container or machine at the start, in bytes; `null` if it is unknown.

@@ -5,6 +5,7 @@
 //! check fails.
 
 mod test_executables;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

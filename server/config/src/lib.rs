@@ -49,7 +49,7 @@ pub use self::{
 #[derive(Debug, Parser)]
 #[command(
     name = "trandb-server",
-    version = env!("PROGRAM_VERSION"),
+    version,
     about = "An in-memory key-value database over HTTP",
     long_about = "An in-memory key-value database over HTTP.\n\n\
         Without flags it listens on 127.0.0.1:8080 and keeps all data in the memory of this \

@@ -39,6 +39,7 @@ pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Json<
     report.in_doubt = in_doubt.take(IN_DOUBT_LISTED_MAX).collect();
     report.log = logging::recent_lines();
     if let Some(process) = inner.process.get() {
+        report.commit = process.commit.map(str::to_owned);
         report.system_memory_bytes = process.system_memory;
         report.exposure.clone_from(&process.exposure);
         report.settings.clone_from(&process.settings);

@@ -48,9 +48,13 @@ pub(super) async fn cluster<S: Shards>(
     let known: Vec<_> = pairs.filter(|pair| pair.starts_with("probe=")).collect();
     let known = known.join("&");
     let [probe] = query::values(&known, ["probe"])?;
-    Ok(Json(if query::flag("probe", probe.as_deref())? {
+    let mut overview = if query::flag("probe", probe.as_deref())? {
         inner.database.probed_cluster_report().await
     } else {
         inner.database.cluster_report()
-    }))
+    };
+    overview.version = Some(env!("CARGO_PKG_VERSION").to_owned());
+    let commit = inner.process.get().and_then(|process| process.commit);
+    overview.commit = commit.map(str::to_owned);
+    Ok(Json(overview))
 }

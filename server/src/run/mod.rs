@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Context as _;
+use clap::error::ErrorKind;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
 use trandb_config::{ByteLimits, Command, CommandLine, Config, ListenSource, unknown_variables};
@@ -33,6 +34,12 @@ use self::{cluster_node::serve_cluster_node, serving::serve_database};
 pub(super) fn main() -> ExitCode {
     let (line, listen) = match CommandLine::try_from_args(std::env::args_os()) {
         Ok(read) => read,
+        // Only this package knows the commit, so that a new commit does not rebuild `trandb-config`.
+        Err(error) if error.kind() == ErrorKind::DisplayVersion => {
+            let version = env!("PROGRAM_VERSION");
+            let _ = writeln!(std::io::stdout(), "trandb-server {version}");
+            return ExitCode::SUCCESS;
+        }
         Err(error) => error.exit(),
     };
     let config = line.config;

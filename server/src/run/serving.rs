@@ -52,7 +52,7 @@ pub(super) async fn serve_database<S: Shards>(
 
     let mut tasks = JoinSet::new();
     let follower = start_backups(config, &app, &mut tasks)?;
-    app.describe_process(config.process_info());
+    app.describe_process(config.process_info().with_commit(env!("PROGRAM_COMMIT")));
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
     let has_disk = config.data.data_dir.is_some();
@@ -83,6 +83,7 @@ pub(super) async fn serve_database<S: Shards>(
             memory_ceiling,
             in_flight_limit = limits.in_flight_limit,
             version = env!("CARGO_PKG_VERSION"),
+            commit = env!("PROGRAM_COMMIT"),
             "ready"
         );
         readiness::notify_ready();

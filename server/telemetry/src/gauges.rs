@@ -48,6 +48,7 @@ impl<S: Shards> Gauges<'_, S> {
     /// Returns the metrics of `registry` and all gauges in the Prometheus text format.
     pub async fn render(&self, mut registry: Registry) -> String {
         let shards = self.database.shard_stats().await;
+        register_build(self.process, &mut registry);
         register_capacity(self, &mut registry);
         if let Some(log) = self.database.shards().log_stats() {
             register_log(&log, &mut registry);
@@ -100,10 +101,17 @@ impl<S: Shards> Gauges<'_, S> {
     }
 }
 
-/// Registers the version, the limits and their current use.
+fn register_build(process: Option<&ProcessInfo>, registry: &mut Registry) {
+    let commit = process.and_then(|process| process.commit);
+    let labels = [
+        ("version", env!("CARGO_PKG_VERSION")),
+        ("commit", commit.unwrap_or_default()),
+    ];
+    registry.register("build", "Version of the server", Info::new(labels));
+}
+
+/// Registers the limits and their current use.
 fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry) {
-    let version = [("version", env!("CARGO_PKG_VERSION"))];
-    registry.register("build", "Version of the server", Info::new(version));
     let limits = gauges.limits;
     let mut bytes = |name: &str, help: &str, value: u64| {
         registry.register_with_unit(name, help, Unit::Bytes, ConstGauge::new(value));

@@ -14,6 +14,7 @@ from ._stale import AsyncStaleReader, Stale
 from ._stream import AsyncStream
 from ._transaction import AsyncTransaction
 from ._tuple_keys import key, parse_key
+from ._version import __version__
 from ._watch import AsyncWatch, Change, Event
 from .errors import (
     AccessError,
@@ -86,6 +87,7 @@ __all__ = [
     "UnmetConditionError",
     "Watch",
     "Write",
+    "__version__",
     "fencing_token",
     "key",
     "parse_key",

@@ -20,10 +20,11 @@ from ._arguments import check_key, check_version, to_json
 from ._endpoints import Endpoint
 from ._results import Json
 from ._signals import is_from_signal
+from ._version import __version__
 
 T = TypeVar("T")
 
-CLIENT_HEADERS = {"User-Agent": "trandb-python", "Accept-Encoding": "identity"}
+CLIENT_HEADERS = {"User-Agent": f"trandb-python/{__version__}", "Accept-Encoding": "identity"}
 JSON_HEADERS = {"Content-Type": "application/json"}
 RESPONSE_BYTES_MAX = 96 * 1024 * 1024
 """The largest body or event: all values of a transaction, fully escaped."""

@@ -18,7 +18,8 @@ function showVerdict([first, ...others]) {
 function showIdentity(cluster, scrape) {
   const me = cluster.members.find(({ node }) => node === cluster.node);
   const name = me ? `node ${visible(me.name)} · cluster ${cluster.cluster.slice(-8)}` : location.host;
-  update("identity", [element("span", {}, `${name} · version ${scrape.samples("build_info")[0].version}`)]);
+  const { version, commit } = scrape.samples("build_info")[0];
+  update("identity", [element("span", {}, `${name} · version ${version}${commit ? ` (${commit})` : ""}`)]);
 }
 
 function bar(share, tone) {

@@ -18,6 +18,8 @@ pub struct ProcessInfo {
     pub settings: BTreeMap<String, String>,
     /// The warning that other machines can reach a port without protection.
     pub exposure: Option<String>,
+    /// The commit of the program, as `--version` prints it.
+    pub commit: Option<&'static str>,
     pub(crate) backups: BackupStatus,
     disk_space: Option<Measurement<DiskSpace>>,
 }
@@ -35,9 +37,17 @@ impl ProcessInfo {
             system_memory: system::total_memory().ok(),
             settings,
             exposure,
+            commit: None,
             backups: backups.map(BackupStatus::watch).unwrap_or_default(),
             disk_space: data_dir.map(DiskSpace::watch),
         }
+    }
+
+    /// Adds the commit of the program.
+    #[must_use]
+    pub fn with_commit(mut self, commit: &'static str) -> Self {
+        self.commit = Some(commit);
+        self
     }
 
     /// Returns the space for the data directory, if there is one.

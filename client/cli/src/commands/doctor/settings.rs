@@ -79,11 +79,11 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     clocks(survey, report);
     patterns(survey, report);
     for flag in ["dead-after", "recovery", "fsync"] {
-        if let Some(values) = differences(survey, |node| node.settings.get(flag)) {
+        if let Some(values) = differences(survey, |node| node.settings.get(flag).cloned()) {
             report.add(SETTINGS_DIFFER, format!("--{flag} is {values}"));
         }
     }
-    if let Some(values) = differences(survey, |node| Some(&node.version)) {
+    if let Some(values) = differences(survey, |node| Some(release(node))) {
         report.add(RELEASES_DIFFER, format!("the release is {values}"));
     }
 }
@@ -173,8 +173,16 @@ fn clocks(survey: &Survey, report: &mut Report) {
     }
 }
 
+/// Returns the version of a node, with its commit if the node tells it.
+fn release(node: &Diagnostics) -> String {
+    match &node.commit {
+        Some(commit) => format!("{} ({commit})", node.version),
+        None => node.version.clone(),
+    }
+}
+
 /// Describes the values of the nodes, unless they are equal.
-fn differences(survey: &Survey, value: impl Fn(&Diagnostics) -> Option<&String>) -> Option<String> {
+fn differences(survey: &Survey, value: impl Fn(&Diagnostics) -> Option<String>) -> Option<String> {
     let mut nodes = BTreeMap::<_, Vec<_>>::new();
     for (node, diagnostics) in survey.diagnosed() {
         if let Some(value) = value(diagnostics) {

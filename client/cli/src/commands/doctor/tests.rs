@@ -226,6 +226,9 @@ fn unwise_settings_are_reported() {
     finds("version_held", |s| set(s, "hold-version", "true"));
     finds("settings_differ", |s| set(s, "dead-after", "1m"));
     finds("releases_differ", |s| first(s).version = "2.0.0".into());
+    finds("releases_differ", |s| {
+        first(s).commit = Some("d0e35a8".into());
+    });
     finds("few_replicas", |s| s.cluster.groups[0].voters.truncate(2));
     finds("one_zone", |s| s.cluster.members[1].zone = "z1".into());
 }
