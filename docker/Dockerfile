@@ -2,7 +2,7 @@
 #
 #   docker build -t trandb -f docker/Dockerfile .      compiles inside Docker (fetches rust and crates)
 #   just image                                         compiles on this machine (stage `prebuilt`), if it runs Linux
-#   docker/dist/image ARCHIVE TAG                      takes the binaries of an archive of `just dist` (likewise)
+#   docker/dist/image TARBALL TAG                      takes the binaries of a tarball of `just dist` (likewise)
 #
 # Valid for BuildKit and for the classic builder. The classic builder runs every stage above the one
 # asked for, hence the order: `prebuilt` must not wait for `build`, and must succeed without a binary.

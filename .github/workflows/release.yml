@@ -1,4 +1,4 @@
-# Publishes the archives, the Debian packages and the image when a tag like v0.1.0 is pushed.
+# Publishes the files of `just dist` and the image when a tag vVERSION is pushed.
 # docs/internals/releases.md has the steps, and the settings that the repository needs.
 name: release
 
@@ -92,3 +92,39 @@ jobs:
           flags=(--verify-tag --generate-notes --title "TranDB ${GITHUB_REF_NAME#v}")
           [[ $GITHUB_REF_NAME != *-* ]] || flags+=(--prerelease)
           gh release create "$GITHUB_REF_NAME" "${flags[@]}" dist/*
+
+  publish-pypi:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: dist
+          path: dist
+      - name: Publish the wheels
+        env:
+          TWINE_USERNAME: __token__
+          TWINE_PASSWORD: ${{ secrets.PYPI_TOKEN }}
+        run: pipx run twine==7.0.0 upload --non-interactive dist/*.whl
+
+  publish-npm:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: dist
+          path: dist
+      - name: Publish the npm packages
+        env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+        run: |
+          registry=$(npm config get registry)
+          npm config set "${registry#https:}:_authToken" "${NPM_TOKEN:?set the secret NPM_TOKEN of the repository}"
+          tag=latest
+          [[ $GITHUB_REF_NAME != *-* ]] || tag=next
+          for package in ./dist/*.tgz; do
+            npm publish --tag "$tag" "$package"
+          done

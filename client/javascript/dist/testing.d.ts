@@ -12,7 +12,10 @@ export interface TestServerOptions {
     readonly flags?: readonly string[];
     /** The options of the server's `client`. */
     readonly client?: ClientOptions;
-    /** The server's program. The default is the variable `TRANDB_SERVER`, or else `trandb-server` on the `PATH`. */
+    /**
+     * The server's program. The default is the variable `TRANDB_SERVER`, or else the program of an installed package
+     * such as `trandb-server-linux-x64`, or else `trandb-server` on the `PATH`.
+     */
     readonly program?: string;
 }
 /** The context of a test of `node:test`, or anything else that runs a function afterwards. */

@@ -14,6 +14,7 @@ var _computedKey;
  * @module
  */
 import { spawn } from "node:child_process";
+import { createRequire } from "node:module";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { checkFields } from "./arguments.js";
@@ -21,6 +22,7 @@ import { Client } from "./client.js";
 import { Failure } from "./response.js";
 import { Token } from "./token.js";
 import { createTransport, WRAP_TRANSPORT } from "./transport_choice.js";
+const SERVER_PACKAGE = `trandb-server-linux-${process.arch}`;
 const START_TIMEOUT_MS = 60_000;
 const LOG_LINES_MAX = 20;
 const running = new Set();
@@ -34,7 +36,7 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
     "client",
     "program"
   ]);
-  const program = options.program ?? (process.env.TRANDB_SERVER || "trandb-server");
+  const program = options.program ?? (process.env.TRANDB_SERVER || findPackagedServer() || "trandb-server");
   const flags = [
     ...[
       "--testing",
@@ -79,6 +81,13 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
     throw error;
   }
 }
+/** Returns the program of the server's package, if that is installed. Only npm's scripts have it on the `PATH`. */ function findPackagedServer() {
+  try {
+    return createRequire(import.meta.url).resolve(`${SERVER_PACKAGE}/bin/trandb-server`);
+  } catch  {
+    return undefined;
+  }
+}
 /** Reads the server's log up to its line `ready`. */ function waitForUrl(child, program) {
   const log = [];
   let timer;
@@ -87,7 +96,7 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
     timer = setTimeout(()=>fail(`was not ready within ${START_TIMEOUT_MS} ms`), START_TIMEOUT_MS);
     child.once("close", (code)=>fail(`has ended with the code ${code}`));
     child.on("error", (cause)=>{
-      const advice = "Put trandb-server on the PATH, or set TRANDB_SERVER to its path.";
+      const advice = `Install the package ${SERVER_PACKAGE} from the files of a TranDB release, ` + "put trandb-server on the PATH, or set TRANDB_SERVER to its path.";
       reject(new Error(`Cannot start ${program} (${cause.message}). ${advice}`, {
         cause
       }));

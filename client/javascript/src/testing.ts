@@ -14,6 +14,7 @@
  */
 
 import { type ChildProcess, spawn } from "node:child_process";
+import { createRequire } from "node:module";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { checkFields } from "./arguments.ts";
@@ -34,7 +35,10 @@ export interface TestServerOptions {
   readonly flags?: readonly string[];
   /** The options of the server's `client`. */
   readonly client?: ClientOptions;
-  /** The server's program. The default is the variable `TRANDB_SERVER`, or else `trandb-server` on the `PATH`. */
+  /**
+   * The server's program. The default is the variable `TRANDB_SERVER`, or else the program of an installed package
+   * such as `trandb-server-linux-x64`, or else `trandb-server` on the `PATH`.
+   */
   readonly program?: string;
 }
 
@@ -43,6 +47,7 @@ export interface TestContext {
   after(cleanup: () => Promise<void>): void;
 }
 
+const SERVER_PACKAGE = `trandb-server-linux-${process.arch}`;
 const START_TIMEOUT_MS = 60_000;
 const LOG_LINES_MAX = 20;
 
@@ -53,7 +58,7 @@ process.on("exit", () => running.forEach((child) => child.kill("SIGKILL")));
 export async function startTestServer(t?: TestContext | null, options: TestServerOptions = {}): Promise<TestServer> {
   if (t && typeof t.after !== "function") throw new TypeError("Pass the test's context or null, and then the options.");
   checkFields(options, ["faults", "load", "flags", "client", "program"]);
-  const program = options.program ?? (process.env.TRANDB_SERVER || "trandb-server");
+  const program = options.program ?? (process.env.TRANDB_SERVER || findPackagedServer() || "trandb-server");
   const flags = [
     ...["--testing", "--listen", "127.0.0.1:0", "--log-format", "json"],
     ...(options.faults === undefined ? [] : ["--testing-faults", options.faults]),
@@ -80,6 +85,15 @@ export async function startTestServer(t?: TestContext | null, options: TestServe
   }
 }
 
+/** Returns the program of the server's package, if that is installed. Only npm's scripts have it on the `PATH`. */
+function findPackagedServer(): string | undefined {
+  try {
+    return createRequire(import.meta.url).resolve(`${SERVER_PACKAGE}/bin/trandb-server`);
+  } catch {
+    return undefined;
+  }
+}
+
 /** Reads the server's log up to its line `ready`. */
 function waitForUrl(child: ChildProcess, program: string): Promise<string> {
   const log: string[] = [];
@@ -89,7 +103,8 @@ function waitForUrl(child: ChildProcess, program: string): Promise<string> {
     timer = setTimeout(() => fail(`was not ready within ${START_TIMEOUT_MS} ms`), START_TIMEOUT_MS);
     child.once("close", (code) => fail(`has ended with the code ${code}`));
     child.on("error", (cause) => {
-      const advice = "Put trandb-server on the PATH, or set TRANDB_SERVER to its path.";
+      const advice = `Install the package ${SERVER_PACKAGE} from the files of a TranDB release, ` +
+        "put trandb-server on the PATH, or set TRANDB_SERVER to its path.";
       reject(new Error(`Cannot start ${program} (${cause.message}). ${advice}`, { cause }));
     });
     createInterface({ input: child.stderr! }).on("line", (line) => {

@@ -32,6 +32,9 @@ def run(*command, check=True):
 
 NATIVE = run("dpkg", "--print-architecture").stdout.strip()
 ARCHITECTURES = sorted(path.stem.split("_")[-1] for path in DIST.glob("*.deb"))
+(VERSION,) = {path.stem.split("_")[1] for path in DIST.glob("*.deb")}
+(CLIENT_WHEEL,) = DIST.glob("trandb-*.whl")
+CLIENT_NPM = DIST / f"trandb-{VERSION}.tgz"
 
 
 def archive(architecture=NATIVE):
@@ -42,6 +45,17 @@ def archive(architecture=NATIVE):
 def package(architecture=NATIVE):
     (path,) = DIST.glob(f"trandb_*_{architecture}.deb")
     return path
+
+
+def wheel(architecture: str = NATIVE) -> Path:
+    cpu = {"amd64": "x86_64", "arm64": "aarch64"}[architecture]
+    (path,) = DIST.glob(f"trandb_server-*_{cpu}.whl")
+    return path
+
+
+def npm_package(architecture: str = NATIVE) -> Path:
+    cpu = {"amd64": "x64", "arm64": "arm64"}[architecture]
+    return DIST / f"trandb-server-linux-{cpu}-{VERSION}.tgz"
 
 
 class Container:

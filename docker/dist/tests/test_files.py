@@ -3,10 +3,12 @@
 import re
 import struct
 import tarfile
+import zipfile
+from pathlib import Path
 
 import pytest
 
-from conftest import ARCHITECTURES, DIST, PROGRAMS, archive, package, run
+from conftest import ARCHITECTURES, CLIENT_NPM, CLIENT_WHEEL, DIST, PROGRAMS, archive, npm_package, package, run, wheel
 
 ELF_MACHINES = {"amd64": 62, "arm64": 183}
 PT_INTERP = 3
@@ -22,7 +24,8 @@ def read(architecture, name):
 
 def test_checksums_cover_every_file():
     checked = run("env", f"--chdir={DIST}", "LC_ALL=C", "sha256sum", "--check", "SHA256SUMS").stdout.splitlines()
-    files = [path.name for it in ARCHITECTURES for path in (archive(it), package(it))]
+    files = [path.name for it in ARCHITECTURES for path in (archive(it), package(it), wheel(it), npm_package(it))]
+    files += [CLIENT_WHEEL.name, CLIENT_NPM.name]
     assert sorted(checked) == sorted(f"{name}: OK" for name in files)
 
 
@@ -41,6 +44,17 @@ def test_programs_are_static_and_the_same_in_both_files(architecture, tmp_path):
         assert PT_INTERP not in [struct.unpack_from("<I", elf, offset + i * size)[0] for i in range(count)]
         is_same = elf == (tmp_path / "usr/bin" / program).read_bytes()
         assert is_same, program
+
+
+@each_architecture
+def test_wheel_and_npm_package_have_the_same_programs_and_licences(architecture: str, tmp_path: Path) -> None:
+    run("tar", "--extract", "--file", archive(architecture), "--directory", tmp_path, "--exclude=bash-completion")
+    run("tar", "--extract", "--file", npm_package(architecture), "--directory", tmp_path)
+    with zipfile.ZipFile(wheel(architecture)) as files:
+        files.extractall(tmp_path)
+    for name in ["trandb", "trandb-server", "LICENSE-APACHE", "LICENSE-GLIBC", "LICENSE-MIT", "THIRD-PARTY-NOTICES"]:
+        copies = [path.read_bytes() for path in tmp_path.rglob(name) if path.is_file()]
+        assert (len(copies), len(set(copies))) == (3, 1), name
 
 
 @each_architecture

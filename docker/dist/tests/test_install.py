@@ -1,8 +1,10 @@
 """The archive, the package and the image of this machine's architecture, in use."""
 
+import re
+
 import pytest
 
-from conftest import ARCHITECTURES, NATIVE, PROGRAMS, archive, container, package, run
+from conftest import ARCHITECTURES, NATIVE, PROGRAMS, VERSION, Container, archive, container, package, run
 
 UNPACK = f"tar -xzf /dist/{archive().name} -C /usr/local --strip-components 1 --no-overwrite-dir"
 INSTALL = f"apt-get install --yes --reinstall --no-install-recommends /dist/{package().name}"
@@ -18,6 +20,12 @@ def test_archive_serves(clean):
     assert clean.output("curl --fail http://127.0.0.1:8080/keys/name") == "Ada"
     history = [f'{{"process":0,"type":"{kind}","f":"write","value":1}}' for kind in ("invoke", "ok")]
     assert clean.output(f"echo '{history[0]}\n{history[1]}' | trandb-check --model register").startswith("legal")
+
+
+def test_programs_name_their_version_and_commit(clean: Container) -> None:
+    clean.run(UNPACK)
+    for program in PROGRAMS:
+        assert re.fullmatch(rf"{program} {VERSION} \([0-9a-f]{{7}}\)", clean.output(f"{program} --version"))
 
 
 def test_names_resolve_without_the_modules_of_the_machine(clean):

@@ -10,6 +10,7 @@ import urllib.request
 from collections import deque
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from importlib import metadata
 from pathlib import Path
 from typing import Any
 
@@ -35,7 +36,8 @@ class TestServer:
         flags: Further flags of the server.
         faults: Rates of faults, such as `unknown=5%,cut=5%,seed=7`.
         load: A file of keys, as `trandb export` writes it.
-        program: The server. The default is the variable `TRANDB_SERVER`, or else `trandb-server` in `PATH`.
+        program: The server. The default is the variable `TRANDB_SERVER`, or else the program of the package
+            `trandb-server`, or else `trandb-server` in `PATH`.
     """
 
     __test__ = False
@@ -127,13 +129,22 @@ class TestServer:
 
 
 def _find(program: FilePath | None) -> str:
-    name = os.fspath(program or os.environ.get("TRANDB_SERVER") or "trandb-server")
+    name = os.fspath(program or os.environ.get("TRANDB_SERVER") or _find_packaged() or "trandb-server")
     if found := shutil.which(name):
         return found
     raise FileNotFoundError(
-        f"the program {name!r} was not found: put trandb-server into PATH, or set TRANDB_SERVER to its path. "
-        "In a checkout of TranDB, `cargo install --locked --path server` installs it"
+        f"the program {name!r} was not found. Install the package trandb-server from the files of a TranDB release, "
+        "put trandb-server into PATH, or set TRANDB_SERVER to its path"
     )
+
+
+def _find_packaged() -> str | None:
+    """Returns the server of the package `trandb-server`. It is not in `PATH` unless the environment is activated."""
+    with suppress(metadata.PackageNotFoundError):
+        for file in metadata.files("trandb-server") or []:
+            if file.name == "trandb-server":
+                return shutil.which(str(file.locate()))
+    return None
 
 
 class _Injector:
