@@ -1,12 +1,9 @@
 """The resources that all nodes use."""
 
 import re
-import subprocess
-from pathlib import Path
 
-from aws_cdk import Aws, Duration, IgnoreMode, RemovalPolicy
+from aws_cdk import Aws, Duration, RemovalPolicy
 from aws_cdk import aws_ecr as ecr
-from aws_cdk import aws_ecr_assets as ecr_assets
 from aws_cdk import aws_ecs as ecs
 from aws_cdk import aws_iam as iam
 from aws_cdk import aws_lambda as lambda_
@@ -15,20 +12,11 @@ from aws_cdk import aws_s3 as s3
 from aws_cdk import aws_s3_assets as s3_assets
 from constructs import Construct
 
+from .image import REPOSITORY, image_asset
 from .network import Network
 from .settings import ECR_IMAGE, Settings
 
-REPOSITORY = Path(__file__).parents[3]
 RUNTIME = REPOSITORY / "docker" / "cloud" / "runtime"
-
-
-def _source_commit() -> str:
-    """Returns the commit that the image's `--version` prints, or "" outside a clone."""
-    command = ["git", "--git-dir", str(REPOSITORY / ".git"), "rev-parse", "HEAD"]
-    try:
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):
-        return ""
 
 
 class Shared(Construct):
@@ -89,17 +77,4 @@ class Shared(Construct):
                 self, "Repository", repository_arn=arn, repository_name=uri["repository"]
             )
             return ecs.ContainerImage.from_ecr_repository(repository, uri["version"])
-        is_arm = self.settings.architecture == "arm64"
-        asset = ecr_assets.DockerImageAsset(
-            self,
-            "Image",
-            directory=str(REPOSITORY),
-            file="docker/Dockerfile",
-            ignore_mode=IgnoreMode.DOCKER,
-            exclude=["docker/context/trandb*", ".git"],
-            build_args={"SOURCE_COMMIT": _source_commit()},
-            # A commit that changes no source of the image must not restart the nodes.
-            invalidation=ecr_assets.DockerImageAssetInvalidationOptions(build_args=False),
-            platform=ecr_assets.Platform.LINUX_ARM64 if is_arm else ecr_assets.Platform.LINUX_AMD64,
-        )
-        return ecs.ContainerImage.from_docker_image_asset(asset)
+        return ecs.ContainerImage.from_docker_image_asset(image_asset(self, self.settings.architecture))
