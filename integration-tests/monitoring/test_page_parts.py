@@ -92,7 +92,7 @@ def test_shard_shows_its_load_and_size(servers, page):
         ({"stored_bytes": KIB, "stored_max_bytes": 4 * KIB}, "Memory1 KiB of 4 KiB"),
         ({"disk_free_bytes": KIB, "disk_size_bytes": 4 * KIB}, "Disk3 KiB of 4 KiB"),
         ({"connections": 3, "connections_max": 40}, "Connections3 of 40"),
-        ({"in_flight_bytes": KIB, "in_flight_max_bytes": 8 * KIB}, "Request buffers1 KiB of 8 KiB"),
+        ({"in_flight_bytes": KIB, "in_flight_max_bytes": 8 * KIB}, "Bodies in flight1 KiB of 8 KiB"),
     ],
     ids=["data", "disk", "connections", "bodies"],
 )

@@ -62,7 +62,7 @@ function resourcesOf(scrape) {
     ["Old values", get("old_values_bytes"), get("old_values_max_bytes"), formatBytes, "Close snapshots: see `trandb snapshot list`."],
     ["Disk", diskUsed, get("disk_size_bytes"), formatBytes, "Free space on the disk of `--data-dir`."],
     ["Connections", get("connections"), get("connections_max"), formatCount, "Reuse connections, or raise `--connections-max`."],
-    ["Request buffers", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
+    ["Bodies in flight", get("in_flight_bytes"), get("in_flight_max_bytes"), formatBytes, "Raise `--in-flight-limit`."],
   ].map(([name, used, limit, format, remedy]) => ({ name, used, limit, format, remedy, share: used / limit }));
 }
 
