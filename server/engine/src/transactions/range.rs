@@ -8,7 +8,8 @@
 //! has withheld keys.
 //!
 //! Most of these rows are spare if the values are large. So a reader without locks asks for *outlines*, which lack the
-//! large values. It merges them by the sizes, and then fetches only the values of the page.
+//! large values. It merges them by the sizes, and then fetches only the values of the page. Under locks the rows
+//! come with their values, and the coordinator drops the spare ones while the votes arrive.
 
 use std::{cmp::Ordering, collections::BTreeMap, num::NonZeroU16};
 
@@ -226,6 +227,31 @@ pub(crate) fn first_rows_bytes<'a>(
     rows.sort_by(|one, other| order(read, one, other));
     let bytes = |row: &&RangeRow| row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
     Some(rows.iter().take(limit).map(bytes).sum())
+}
+
+/// Drops the rows of `parts` that cannot be in the page of `read`, whatever the other shards return. The row that exceeds
+/// the size of a page stays, so that [`Page::merge`] ends the page as it would with all rows.
+pub(crate) fn drop_spare_rows(read: &RangeRead, parts: Vec<&mut RangePart>) {
+    let Some(limit) = read.limit else {
+        return;
+    };
+    let mut rows: Vec<_> = parts.iter().flat_map(|part| &part.rows).collect();
+    rows.sort_by(|one, other| order(read, one, other));
+    let mut bytes = 0;
+    let last = rows.into_iter().zip(1_usize..).find_map(|(row, number)| {
+        bytes += row_bytes(row.key.as_bytes(), row.found.value.as_bytes());
+        (limit == number || Limit::PageBytes.is_exceeded_by(bytes)).then(|| row.clone())
+    });
+    let Some(last) = last else {
+        return;
+    };
+    for part in parts {
+        let is_kept = |row: &RangeRow| order(read, row, &last).is_le();
+        let kept = part.rows.partition_point(is_kept);
+        // A shortened part lacks no key of the page, so its last row must not end the page.
+        part.has_more &= kept == part.rows.len();
+        part.rows.truncate(kept);
+    }
 }
 
 fn order(read: &RangeRead, one: &RangeRow, other: &RangeRow) -> Ordering {

@@ -4,6 +4,7 @@ mod backups;
 mod budgets;
 mod expiry;
 mod harness;
+mod pages;
 mod queues;
 mod ranges;
 mod reads;

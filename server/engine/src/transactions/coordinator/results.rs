@@ -20,6 +20,8 @@ pub(super) struct Results {
     /// The total size of the values of keys, in bytes, including values that a participant withheld because its
     /// part was too large.
     pub(super) read_bytes: u64,
+    /// The size of the ranges that have arrived since the spare rows were last dropped, in bytes.
+    new_range_bytes: u64,
 }
 
 impl Results {
@@ -38,6 +40,7 @@ impl Results {
             return;
         }
         self.read_bytes += read_bytes(&reads);
+        self.new_range_bytes += ranges.iter().map(|part| part.sum.bytes).sum::<u64>();
         let at = self.parts.partition_point(|part| part.shard < shard);
         let part = PartResults {
             shard,
@@ -45,6 +48,21 @@ impl Results {
             ranges,
         };
         self.parts.insert(at, part);
+    }
+
+    /// Drops the rows beyond the pages of `body`, whenever the size of a page has arrived. Each shard returns at least one
+    /// row for a page, so the rows of all shards may be as large as one page for each shard.
+    pub(super) fn drop_spare_rows(&mut self, body: &ValidTransaction) {
+        let is_due = self.new_range_bytes > Limit::PageBytes.get() as u64;
+        let Some(predicates) = body.predicates().filter(|_| is_due) else {
+            return;
+        };
+        self.new_range_bytes = 0;
+        for (index, read) in (predicates.range_checks.len()..).zip(&predicates.range_reads) {
+            let parts = self.parts.iter_mut();
+            let parts = parts.filter_map(|part| part.ranges.get_mut(index));
+            range::drop_spare_rows(read, parts.collect());
+        }
     }
 
     /// The sum of all recorded shards for each range of `body`. The size of a page lacks the rows beyond its limit.

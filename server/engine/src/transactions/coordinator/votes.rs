@@ -21,6 +21,7 @@ impl Coordinator {
                 first_version,
             } => {
                 self.results.add(shard, reads, details);
+                self.results.drop_spare_rows(&self.transaction.body);
                 if let State::Preparing { votes, .. } = &mut self.state {
                     votes.push(PartVersions {
                         shard,
