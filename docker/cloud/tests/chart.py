@@ -12,13 +12,21 @@ VERSIONS = ["1.32", "1.33", "1.34", "1.35", "1.36", "1.37"]
 TLS = {"serverSecret": "server", "clientSecret": "client", "peerSecret": "peer"}
 SECURE = {"tls": TLS, "tokensSecret": "tokens"}
 ROLLBACK_HOOK = "Job/trandb-lower-pods-ready"
-WORKLOADS = ["StatefulSet/trandb", "Job/trandb-shrink", "Job/trandb-reshard", ROLLBACK_HOOK, "CronJob/trandb-backup"]
+WORKLOADS = [
+    "StatefulSet/trandb",
+    "Job/trandb-shrink",
+    "Job/trandb-reshard",
+    ROLLBACK_HOOK,
+    "CronJob/trandb-backup",
+    "Deployment/trandb-admin",
+]
 BACKUP = {"backup": {"enabled": True, "destination": "s3://bucket/db", "upload": {"image": "uploader:1"}}}
 ALL_OPTIONS = (
     SECURE
     | BACKUP
     | {
         "nodes": 5,
+        "adminPod": True,
         "ipv6": True,
         "tls": TLS | {"peerName": "peer.trandb.shop.internal"},
         "replicasPerShard": 5,

@@ -116,7 +116,7 @@ def test_names_of_peers_are_checked_on_request() -> None:
 
 def test_values_of_first_chart_suffice() -> None:
     """`helm upgrade --reuse-values` renders without the values that were added since."""
-    added = dict.fromkeys(["startupMinutes", "updateStrategy", "ipv6"]) | {"tls": {"peerName": None}}
+    added = dict.fromkeys(["startupMinutes", "updateStrategy", "ipv6", "adminPod"]) | {"tls": {"peerName": None}}
     assert render(**added, serviceMonitor={"enabled": True, "job": None}) == render(serviceMonitor={"enabled": True})
 
 

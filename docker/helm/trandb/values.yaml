@@ -84,6 +84,10 @@ tls:
 # and `metrics-token` (for the ServiceMonitor).
 tokensSecret: ""
 
+# Adds the Deployment FULLNAME-admin, whose pod has the credentials of the jobs. With TLS or tokens, `kubectl exec`
+# runs `trandb` commands there, such as a restore.
+adminPod: false
+
 # The hook that changes the replicas, and moves all data off the pods that an upgrade or a rollback deletes.
 # `enabled` also covers the hook that doubles the shards, and the one that refuses a rollback while a pod below the
 # highest is not ready.
@@ -105,7 +109,7 @@ backup:
     command: [sh, -c, 'aws s3 cp --only-show-errors "$FILE" "$DESTINATION/$(date -u +%FT%H.%M.%SZ).backup"']
     envFrom: []
 
-# Resources of the containers of the hook and the backup.
+# Resources of the containers of the hooks, the backup and the admin pod.
 jobResources:
   requests:
     cpu: 100m
