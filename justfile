@@ -95,6 +95,8 @@ _lint-python: _python-client
         mypy --cache-dir {{ python_tools }}/mypy-networks
     {{ in_python }} cd integration-tests/releases && ruff format --check && ruff check && \
         mypy --cache-dir {{ python_tools }}/mypy-releases
+    {{ in_python }} cd integration-tests/kubelet && ruff format --check && ruff check && \
+        mypy --cache-dir {{ python_tools }}/mypy-kubelet
     {{ in_python }} ruff check integration-tests/openapi docker/dist/tests
     {{ in_python }} cd docker/dist/tests && mypy --cache-dir {{ python_tools }}/mypy-dist .
     {{ in_python }} cd integration-tests/monitoring && ruff check \
@@ -120,7 +122,7 @@ workflow-check:
         --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
     actionlint
     shellcheck .ci/{install-packages,run,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
-        docker/dist/{image,pack,repack,tests/base-image}
+        docker/dist/{image,pack,repack,tests/base-image} .ci/install-kubelet-tools
 
 _checks-test: _python-client
     {{ in_python }} cd .ci/checks && python -B -m pytest -p no:cacheprovider --quiet
@@ -569,10 +571,18 @@ _python-tools NAME PINS:
 cloud-test *FLAGS: _lint-cloud _cloud-tools
     {{ in_cloud }} pytest --quiet --ignore tests/rehearsal "$@"
 
-# Rehearse updates, crashes, scaling and a restore with the settings of both templates (needs Docker)
+# Rehearse updates, crashes, scaling and a restore with the settings of the AWS stack (needs Docker)
 [group('single suites')]
 rehearsal *FLAGS: image _cloud-tools
     {{ in_cloud }} pytest --quiet tests/rehearsal "$@"
+
+# Run the procedures of the Helm chart under a real kubelet and under load (needs Debian, Docker, micromamba and root)
+[group('single suites')]
+kubelet-test *FLAGS: image (_release-image last_release) _cloud-tools
+    .ci/install-kubelet-tools {{ quote(cloud_tools) }}
+    {{ build_as_for_tests }} --bin trandb-check
+    python3 -B integration-tests/kubelet --previous {{ last_release }} --tools {{ quote(cloud_tools) }} \
+        --checker {{ target_dir }}/debug/trandb-check --output {{ target_dir }}/kubelet "$@"
 
 _cloud-tools *FLAGS:
     @.ci/install-cloud-tools {{ quote(cloud_tools) }} "$@"

@@ -1,4 +1,4 @@
-"""Rehearses the life of a cluster under load, with the real image and the settings of each template."""
+"""Rehearses the life of a cluster under load, with the real image and the settings of the AWS stack."""
 
 import base64
 import json
@@ -12,7 +12,6 @@ from ..waiting import wait_until
 from .aws import Aws
 from .clients import Client, Load
 from .containers import IMAGE, Network, docker
-from .kubernetes import Kubernetes
 
 
 @pytest.fixture
@@ -64,10 +63,9 @@ def contents(platform):
 
 
 @pytest.mark.parametrize("access", ["plain", "secure"])
-@pytest.mark.parametrize("kind", [Aws, Kubernetes])
-def test_acknowledged_writes_survive(kind, access, network, tmp_path, capsys):
-    credentials = create_credentials(tmp_path / "credentials", kind.certificate_names) if access == "secure" else None
-    platform = kind(network, tmp_path, credentials)
+def test_acknowledged_writes_survive(access, network, tmp_path, capsys):
+    credentials = create_credentials(tmp_path / "credentials", Aws.certificate_names) if access == "secure" else None
+    platform = Aws(network, tmp_path, credentials)
     platform.deploy(3)
     founders = members(platform)
     if credentials:
@@ -108,6 +106,4 @@ def test_acknowledged_writes_survive(kind, access, network, tmp_path, capsys):
     assert not load.acknowledged.items() - contents(platform).items()
 
     with capsys.disabled():
-        print(
-            f"\n{kind.__name__}, {access}: {len(load.acknowledged)} writes kept and restored", *load.report, sep="\n  "
-        )
+        print(f"\n{access}: {len(load.acknowledged)} writes kept and restored", *load.report, sep="\n  ")
