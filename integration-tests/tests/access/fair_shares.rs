@@ -84,6 +84,18 @@ async fn transaction_is_charged_for_its_operations() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn body_is_no_work_if_an_overloaded_server_refuses_it() {
+    let (service, client) = service_and_client();
+    let body = "x".repeat(1 << 20);
+    for (bytes_in_flight, status, work) in [(0, 200, 65.0..66.0), (1 << 24, 503, 1.0..2.0)] {
+        let _permit = service.0.in_flight().force_acquire(bytes_in_flight);
+        assert_eq!(service.send("app", "PUT /keys/k", &body).await.0, status);
+        let usage = client.share().expect("two names").take_usage(SECOND);
+        assert!(work.contains(&(usage.rate / 8192.0)), "{usage:?}");
+    }
+}
+
 /// Returns the unfinished bytes of the client's share after each of three reads of `body`.
 async fn unfinished_while_reading(body: impl RequestBody) -> [u64; 3] {
     let (_, client) = service_and_client();

@@ -2,6 +2,7 @@
 
 use std::{future::poll_fn, sync::Arc, time::Duration};
 
+use http::StatusCode;
 use http_body::Body as _;
 use tokio::time::Instant;
 use trandb_common::limits::TRANSACTION_BODY_BYTES_MAX;
@@ -76,6 +77,11 @@ fn in_turn(
         })
         .await;
         share.charge_time(busy);
-        result.inspect(|response| share.charge(0, response.body().size_hint().lower()))
+        let response = result.unwrap_or_else(Rejection::into_response);
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            share.refund_body(length.unwrap_or(0));
+        }
+        share.charge(0, response.body().size_hint().lower());
+        Ok(response)
     })
 }

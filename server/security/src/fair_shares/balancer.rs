@@ -2,11 +2,12 @@
 //!
 //! 1. The server is *contended* if an active share has less than nine tenths of the highest rate, while the CPU is
 //!    saturated or that share keeps waiting behind large requests.
-//! 2. Contention begins a *round*, which ends after 30 s, or after 2 s without contention.
+//! 2. Lasting contention begins a *round*, which ends after 30 s, after 2 s without contention, or when one active share
+//!    is left.
 //! 3. A round first measures the *capacity*: the total rate without a limit.
 //! 4. Its limit then falls by a fifth in each contended interval, and otherwise lies a fifth above the highest rate.
-//! 5. The limit never falls below a max-min share of nine tenths of the capacity, where each share is taken to want
-//!    four times its rate, or any amount if it always waits.
+//! 5. The limit never falls below a max-min share of nine tenths of the capacity, given the shares'
+//!    [demands](Account::demand), where a share that is held up below the limit counts as two.
 //!
 //! The last step bounds the cost of a share that has little to do, and of a saturation that no delay removes.
 //!
@@ -26,8 +27,8 @@ const NEARLY_ALL: f64 = 0.9;
 /// The distance between the limit and the highest rate.
 const STEP: f64 = 0.2;
 
-/// The multiple of its rate for which a share gets room. A starved share grows into it, and then gets more.
-const ROOM_TO_GROW: f64 = 4.0;
+/// The part of the capacity above which a share gets room to grow. A starved share grows into it, and then gets more.
+const LITTLE: f64 = 0.01;
 
 /// The amount of unfinished work that holds up other requests.
 const BLOCKING_BYTES: u64 = 1 << 20;
@@ -38,7 +39,7 @@ const ROUND_INTERVALS: u32 = 300;
 /// The intervals of a round that measure the capacity. Earlier ones may have the burst with which a flood begins.
 const MEASURED: Range<u32> = 3..13;
 
-/// The intervals for which a request or a contention is remembered.
+/// The intervals for which a request, a rate or a contention is remembered.
 const MEMORY_INTERVALS: u32 = 20;
 
 /// The use of a share in one interval, at all nodes together.
@@ -73,6 +74,8 @@ struct Account {
     /// Work per second at all nodes, and at the other nodes. Both are smoothed.
     rate: f64,
     peer_rate: f64,
+    /// The smoothed rates of the latest intervals.
+    recent_rates: [f64; MEMORY_INTERVALS as usize],
     /// The part of the time in which the share has unfinished requests, smoothed.
     waiting: f64,
     /// The intervals for which it still counts as active, and as a sender of large requests.
@@ -85,16 +88,40 @@ impl Account {
         let waits = usage.sum.unfinished > 0;
         self.latest = usage;
         self.rate += SMOOTHING * (usage.sum.rate - self.rate);
+        self.recent_rates.rotate_right(1);
+        self.recent_rates[0] = self.rate;
         self.peer_rate += SMOOTHING * (usage.peer_rate - self.peer_rate);
         self.waiting += SMOOTHING * (f64::from(waits) - self.waiting);
-        remember(&mut self.active_for, usage.sum.rate > 0.0 || waits);
+        let is_active = usage.sum.rate > 0.0 || waits || usage.sum.has_backlog;
+        remember(&mut self.active_for, is_active);
         remember(&mut self.blocks_for, usage.sum.unfinished >= BLOCKING_BYTES);
+    }
+
+    /// The highest recent rate. It outlasts a short pause of the clients.
+    fn peak_rate(&self) -> f64 {
+        self.recent_rates.into_iter().fold(0.0, f64::max)
+    }
+
+    fn always_waits(&self) -> bool {
+        self.waiting > NEARLY_ALL
+    }
+
+    /// Estimates the rate that the share wants. A share that recently had n % of the capacity wants n² %.
+    ///
+    /// A starved share's rate says nothing about its demand. So a share wants any amount if it always waits. So does every
+    /// share while the limit is new, because requests may also wait unseen, in their sockets.
+    fn demand(&self, round: &Round) -> f64 {
+        if self.always_waits() || round.age < MEASURED.end + MEMORY_INTERVALS {
+            return f64::INFINITY;
+        }
+        let peak = self.peak_rate();
+        peak * (peak / (LITTLE * round.capacity)).max(1.0)
     }
 
     /// This node gets an equal part of the limit, or more if the other nodes leave more. A share far below the limit
     /// needs no pace, and saves its cost.
     fn pace(&self, limit: f64) -> Option<f64> {
-        let is_near = ROOM_TO_GROW * self.rate > limit || self.latest.sum.has_backlog;
+        let is_near = self.rate > STEP * limit || self.latest.sum.has_backlog;
         is_near.then(|| (limit / (self.latest.peers + 1.0)).max(limit - self.peer_rate))
     }
 }
@@ -114,6 +141,8 @@ struct Round {
 #[derive(Debug)]
 pub(super) struct Balancer {
     accounts: Vec<Account>,
+    /// The part of the time in which the CPU is saturated, smoothed.
+    saturation: f64,
     round: Option<Round>,
 }
 
@@ -121,6 +150,7 @@ impl Balancer {
     pub(super) fn new(shares: usize) -> Self {
         Self {
             accounts: vec![Account::default(); shares],
+            saturation: 0.0,
             round: None,
         }
     }
@@ -143,7 +173,8 @@ impl Balancer {
         for (account, usage) in self.accounts.iter_mut().zip(usages) {
             account.record(usage);
         }
-        let round = self.round.take();
+        self.saturation += SMOOTHING * (f64::from(load == CpuLoad::Saturated) - self.saturation);
+        let round = self.round.take().filter(|_| self.active().count() > 1);
         let Some(busiest) = self
             .active()
             .max_by(|one, other| one.rate.total_cmp(&other.rate))
@@ -151,14 +182,14 @@ impl Balancer {
             return;
         };
         let blocks = load != CpuLoad::Idle && busiest.blocks_for > 0;
-        // The limit itself shortens the waits, so less waiting continues a round than begins one.
-        let waiting_min = if round.is_some() {
-            1.0 - NEARLY_ALL
+        // Only lasting contention begins a round. The limit itself relieves the server, so less contention continues it.
+        let (is_saturated, waiting_min) = if round.is_some() {
+            (load == CpuLoad::Saturated, 1.0 - NEARLY_ALL)
         } else {
-            NEARLY_ALL
+            (self.saturation > 1.0 - SMOOTHING, NEARLY_ALL)
         };
         let is_contended = self.active().any(|account| {
-            let is_held_up = load == CpuLoad::Saturated || blocks && account.waiting > waiting_min;
+            let is_held_up = is_saturated || blocks && account.waiting > waiting_min;
             is_held_up && account.rate < NEARLY_ALL * busiest.rate
         });
         let mut round = round.unwrap_or_default();
@@ -172,22 +203,26 @@ impl Balancer {
             } else {
                 (1.0 + STEP) * busiest.rate
             };
-            round.limit = Some(limit.max(self.floor(round.capacity)));
+            round.limit = Some(limit.max(self.floor(&round, limit, load)));
         }
         round.age += 1;
         self.round = (round.age < ROUND_INTERVALS && round.contended_for > 0).then_some(round);
     }
 
-    /// The lowest limit. The rate of a share that always waits does not show what it wants.
-    fn floor(&self, capacity: f64) -> f64 {
-        let demands = self.active().map(|account| {
-            if account.waiting > NEARLY_ALL {
-                f64::INFINITY
+    /// The lower bound for `limit`. A share that is held up counts as two, which leaves a flood a third instead of half.
+    /// Delayed requests form smaller batches, so half of a flood's rate would cost more than half of the server.
+    fn floor(&self, round: &Round, limit: f64, load: CpuLoad) -> f64 {
+        let mut demands = Vec::new();
+        for account in self.active() {
+            let demand = account.demand(round);
+            let is_held_up = load == CpuLoad::Saturated || account.always_waits();
+            if is_held_up && account.peak_rate() < limit {
+                demands.extend([demand / 2.0; 2]);
             } else {
-                ROOM_TO_GROW * account.rate
+                demands.push(demand);
             }
-        });
-        max_min_level(NEARLY_ALL * capacity, demands.collect())
+        }
+        max_min_level(NEARLY_ALL * round.capacity, demands)
     }
 
     fn active(&self) -> impl Iterator<Item = &Account> {

@@ -226,6 +226,14 @@ impl Share {
         self.add_work(requests * REQUEST_WORK + bytes);
     }
 
+    /// Takes a body of `bytes` out of the share's rate, because an overloaded server has refused it. A server refuses
+    /// bodies much faster than it stores them, so they would inflate its measured capacity. Their turns stay used.
+    pub fn refund_body(&self, bytes: u64) {
+        let refund = self.weights().of_request_body(bytes);
+        let subtract = |work: u64| Some(work.saturating_sub(refund));
+        let _ = self.work.fetch_update(Relaxed, Relaxed, subtract);
+    }
+
     /// Counts the operations of a transaction. Like the bytes of a body, they hold up other requests until they finish.
     pub fn begin_operations(self: &Arc<Self>, operations: usize) -> Unfinished {
         let work = operations as u64 * OPERATION_WORK;

@@ -1,4 +1,7 @@
 //! Estimates the work of a request. The unit is the work of one byte in a large body.
+//!
+//! The estimates for large requests err on the high side. The balancer's floor bounds the loss of an overestimated flood,
+//! but an underestimated flood takes the share of its victim.
 
 use std::time::Duration;
 
@@ -30,7 +33,7 @@ impl Weights {
         plain_read: REQUEST_WORK,
         cheap_bytes: 1 << 20,
         nanos_per_work: 2,
-        request_body_factor: 1,
+        request_body_factor: 2,
     };
 
     /// Replication makes a small write about three times as expensive. Reads and the time in a handler weigh less beside it.

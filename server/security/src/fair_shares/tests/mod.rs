@@ -23,6 +23,25 @@ async fn controller_leaves_no_pace_and_no_report_behind() {
     assert_eq!(reports.lock().unwrap()[0], UsageReport::default());
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_lasting_saturation_sets_a_limit() {
+    for (saturated_of_ten, is_slowed) in [(3, false), (7, true)] {
+        let shares = ["busy", "light"].map(|name| Arc::new(Share::new(name)));
+        let mut controller = Controller::new(shares.clone().into(), None, false);
+        for interval in 0..50 {
+            shares[0].charge(1_000, 0);
+            shares[1].charge(1, 0);
+            let load = if interval % 10 < saturated_of_ten {
+                CpuLoad::Saturated
+            } else {
+                CpuLoad::Busy
+            };
+            controller.step(INTERVAL, load);
+        }
+        assert_eq!(shares[0].is_slowed(), is_slowed);
+    }
+}
+
 #[tokio::test]
 async fn weights_depend_on_the_kind_of_server() {
     let work = |cluster: Option<&dyn UsageExchange>, has_disk| {
@@ -40,7 +59,7 @@ async fn weights_depend_on_the_kind_of_server() {
         });
         requests.to_vec()
     };
-    assert_eq!(work(None, false), [1.0, 3.0, 34.0, 3.0]);
+    assert_eq!(work(None, false), [1.0, 5.0, 34.0, 3.0]);
     assert_eq!(work(None, true), [1.0, 9.0, 106.0, 3.0]);
     let reports = Mutex::default();
     assert_eq!(

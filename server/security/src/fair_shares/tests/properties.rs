@@ -39,21 +39,19 @@ fn draw_load(rng: &mut Rng, nodes: usize, millis: u64, demand: f64) -> Load {
         connections,
         millis,
         demand,
+        overestimate: 1,
+        pauses: false,
     }
 }
 
-/// Each token must get at least this `part` of its max-min share.
-fn check_shares(
-    bottleneck: Bottleneck,
-    phases: &[Vec<Load>],
-    part: impl Fn(&Load) -> f64,
-) -> Result<(), String> {
+/// Each token must get at least half of its max-min share.
+fn check_shares(bottleneck: Bottleneck, phases: &[Vec<Load>]) -> Result<(), String> {
     for (phase, (loads, got)) in phases.iter().zip(simulate(bottleneck, phases)).enumerate() {
         let level = max_min_level(1.0, loads.iter().map(|it| it.demand).collect());
         if loads
             .iter()
             .zip(&got)
-            .any(|(load, got)| *got < part(load) * load.demand.min(level))
+            .any(|(load, got)| *got < 0.5 * load.demand.min(level))
         {
             return Err(format!(
                 "{bottleneck:?}, phase {phase}: {got:.3?} for {loads:.3?}"
@@ -84,7 +82,7 @@ fn every_token_gets_half_of_its_max_min_share() {
             draw_load(rng, nodes, millis, demand)
         };
         let phases = [(); 3].map(|()| (0..tokens).map(&mut draw).collect());
-        check_shares(Bottleneck::Cpu, &phases, |_| 0.5)
+        check_shares(Bottleneck::Cpu, &phases)
     });
 }
 
@@ -97,7 +95,7 @@ fn writer_and_uploads_get_half_of_their_shares_of_a_disk() {
             writer.demand = rng.choice([0.05, 0.3, f64::INFINITY]).unwrap();
             vec![draw_load(rng, nodes, UPLOAD, f64::INFINITY), writer]
         });
-        check_shares(Bottleneck::Disk, &phases, |_| 0.5)
+        check_shares(Bottleneck::Disk, &phases)
     });
 }
 
@@ -127,12 +125,15 @@ fn token_that_wants_little_costs_the_others_at_most_a_fifth() {
     });
 }
 
+/// This must also hold if the server refuses a part of the flood, overestimates its work, or cannot see the victim wait.
 #[test]
 fn victim_of_a_flood_keeps_two_fifths() {
     for_each_seed(|rng| {
         let kinds = [
             (Bottleneck::Cpu, 1, 256),
             (Bottleneck::SharedCpu, 1, 256),
+            (Bottleneck::UnseenQueue, 1, 256),
+            (Bottleneck::UnseenQueue, UPLOAD, 32),
             (Bottleneck::Disk, UPLOAD, 32),
         ];
         let (bottleneck, millis, connections) = rng.choice(kinds).unwrap();
@@ -142,15 +143,37 @@ fn victim_of_a_flood_keeps_two_fifths() {
             connections: [0, connections, 0],
             millis,
             demand: f64::INFINITY,
+            overestimate: 1 << rng.u32(0..3),
+            pauses: false,
         };
-        let before = draw_load(rng, 3, 1, 0.005);
-        let phases = [vec![victim.clone(), before], vec![victim, flood]];
-        check_shares(bottleneck, &phases, |load| {
-            if load.connections[1] == connections {
-                0.5
-            } else {
-                0.8
-            }
-        })
+        let mut phases = [(); 2].map(|()| vec![victim.clone(), flood.clone()]);
+        // Either token may come first.
+        phases[0][rng.usize(..2)].connections = [0; 3];
+        match simulate(bottleneck, &phases)[1][..] {
+            [victim, flood] if victim >= 0.4 && flood >= 0.25 => Ok(()),
+            ref got => Err(format!("{bottleneck:?}: {got:.3?} for {phases:.3?}")),
+        }
     });
+}
+
+#[test]
+fn victim_keeps_its_share_across_short_pauses() {
+    let victim = Load {
+        connections: [2, 0, 0],
+        millis: 1,
+        demand: f64::INFINITY,
+        overestimate: 1,
+        pauses: false,
+    };
+    for (connections, millis, overestimate) in [(256, 1, 1), (32, UPLOAD, 4)] {
+        let flood = Load {
+            connections: [connections, 0, 0],
+            millis,
+            overestimate,
+            ..victim
+        };
+        let phases = [false, true].map(|pauses| vec![Load { pauses, ..victim }, flood.clone()]);
+        let got = simulate(Bottleneck::UnseenQueue, &phases);
+        assert!(got[1][0] >= 0.4 / 2.0, "{got:.3?} beside {connections}");
+    }
 }

@@ -19,8 +19,14 @@ const WORK_PER_MILLI: u64 = 16 * REQUEST_WORK;
 /// The milliseconds that a value of 4 MiB takes.
 pub(super) const UPLOAD: u64 = 32;
 
+/// The length of the queue from which uploads are refused, because the memory for bodies in flight is full.
+const FULL_QUEUE: Duration = Duration::from_millis(16 * UPLOAD);
+
+/// The time until the client of a refused upload sends its next upload.
+const REFUSAL_TIME: Duration = Duration::from_millis(200);
+
 /// The time after a change of load that is not judged, and the time that is.
-const SETTLING_INTERVALS: u32 = 50;
+const SETTLING_INTERVALS: u32 = 40;
 const JUDGED_INTERVALS: u32 = 100;
 
 /// The view that one node has of the reports of all nodes.
@@ -39,9 +45,11 @@ impl UsageExchange for Exchange<'_> {
 }
 
 /// The cause of the queue.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Bottleneck {
     Cpu,
+    /// Requests wait for the CPU in their sockets, and never count as unfinished, as on a single server in memory.
+    UnseenQueue,
     /// Other processes keep the cores saturated, whatever the server does.
     SharedCpu,
     /// The CPU is never saturated.
@@ -57,9 +65,14 @@ pub(super) struct Load {
     pub(super) millis: u64,
     /// The part of the capacity that the clients would use if they never had to wait.
     pub(super) demand: f64,
+    /// The estimated work of a request, as a multiple of its true work.
+    pub(super) overestimate: u64,
+    /// Whether the clients alternate between a second of requests and a second of silence.
+    pub(super) pauses: bool,
 }
 
 async fn run_connection(
+    bottleneck: Bottleneck,
     share: Arc<Share>,
     load: Load,
     mut rng: Rng,
@@ -68,16 +81,27 @@ async fn run_connection(
 ) {
     let (time, bytes) = (
         Duration::from_millis(load.millis),
-        load.millis * WORK_PER_MILLI - REQUEST_WORK,
+        load.overestimate * load.millis * WORK_PER_MILLI - REQUEST_WORK,
     );
     let period = (time * load.connections.iter().sum()).div_f64(load.demand);
-    let mut next = Instant::now() + period.mul_f64(rng.f64());
+    let start = Instant::now();
+    let mut next = start + period.mul_f64(rng.f64());
     loop {
         sleep_until(next).await;
+        let second = start.elapsed().as_secs();
+        if load.pauses && second % 2 == 1 {
+            sleep_until(start + Duration::from_secs(second + 1)).await;
+        }
         if let Some(turn) = share.take_turn(Some(bytes)) {
             turn.wait().await;
         }
-        let _unfinished = share.begin(if load.millis == UPLOAD { bytes } else { 0 });
+        let (is_upload, is_seen) = (load.millis == UPLOAD, bottleneck != Bottleneck::UnseenQueue);
+        if is_upload && is_seen && *free_at.lock().unwrap() > Instant::now() + FULL_QUEUE {
+            share.refund_body(bytes);
+            sleep(REFUSAL_TIME.mul_f64(0.5 + rng.f64())).await;
+            continue;
+        }
+        let _unfinished = is_seen.then(|| share.begin(if is_upload { bytes } else { 0 }));
         let done = {
             let mut free_at = free_at.lock().unwrap();
             *free_at = Instant::now().max(*free_at) + time;
@@ -108,6 +132,7 @@ pub(super) async fn simulate(bottleneck: Bottleneck, phases: &[Vec<Load>]) -> Ve
                 .collect();
             for (share, number) in shares.into_iter().zip(0..) {
                 clients.spawn(run_connection(
+                    bottleneck,
                     share,
                     load.clone(),
                     Rng::with_seed(number),
@@ -123,12 +148,11 @@ pub(super) async fn simulate(bottleneck: Bottleneck, phases: &[Vec<Load>]) -> Ve
                 .iter()
                 .map(|it| Duration::from_millis(it.swap(0, Relaxed)))
                 .collect();
+            let is_full = latest.iter().sum::<Duration>() >= INTERVAL.mul_f64(0.85);
             let first = match bottleneck {
-                Bottleneck::Cpu if latest.iter().sum::<Duration>() < INTERVAL.mul_f64(0.85) => {
-                    CpuLoad::Busy
-                }
-                Bottleneck::Cpu | Bottleneck::SharedCpu => CpuLoad::Saturated,
-                Bottleneck::Disk => CpuLoad::Busy,
+                Bottleneck::SharedCpu => CpuLoad::Saturated,
+                Bottleneck::Cpu | Bottleneck::UnseenQueue if is_full => CpuLoad::Saturated,
+                _ => CpuLoad::Busy,
             };
             for (node, load) in nodes.iter_mut().zip([first, CpuLoad::Idle, CpuLoad::Idle]) {
                 node.step(INTERVAL, load);
