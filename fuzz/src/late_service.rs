@@ -301,8 +301,8 @@ impl<const IS_ON_DISK: bool> Service for LateService<IS_ON_DISK> {
         self.app.enter(phase);
     }
 
-    fn is_draining(&self) -> bool {
-        self.app.is_draining()
+    fn is_stopping(&self) -> bool {
+        self.app.is_stopping()
     }
 
     fn refuses_data(&self) -> bool {

@@ -117,6 +117,20 @@ async fn idle_connection_gets_close_on_last_response() {
     }
 }
 
+/// A balancer of connections can move a client only when that client connects again.
+#[tokio::test(start_paused = true)]
+async fn response_during_the_drain_delay_closes_its_connection() {
+    let app = app();
+    let earlier = connect(&app);
+    app.enter(Phase::LameDuck);
+    for (mut client, _drain) in [earlier, connect(&app)] {
+        send(&mut client, &format!("{HALF_A_PUT}other")).await;
+        let response = read_to_end(client).await;
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
+        assert!(response.contains("\r\nconnection: close\r\n"), "{response}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn request_in_flight_completes_during_shutdown() {
     let app = app();

@@ -115,16 +115,17 @@ async fn drain_delay_serves_while_unready() {
         .assert_status(200);
     process.signal(Signal::SIGTERM);
     eventually("the server is not ready", async || {
-        kept.send_request(&Request::get("/readyz")).await.status == 503
+        let readiness = raw_http::send_request(address, &Request::get("/readyz")).await;
+        readiness.status == 503
     })
     .await;
-    kept.send_request(&Request::get("/readyz"))
+    raw_http::send_request(address, &Request::get("/readyz"))
         .await
         .assert_problem(503, "not_ready");
     // Load balancers need time to react: old and new connections are still served.
-    kept.send_request(&Request::put("/keys/b", "y"))
-        .await
-        .assert_status(200);
+    let last = kept.send_request(&Request::put("/keys/b", "y")).await;
+    last.assert_status(200);
+    assert_eq!(last.header("connection"), Some("close"));
     raw_http::send_request(address, &Request::get("/keys/b"))
         .await
         .assert_status(200);

@@ -45,8 +45,8 @@ pub trait Service: Clone + Send + Sync + Unpin + 'static {
     /// Enters a later phase. An earlier one is ignored.
     fn enter(&self, phase: Phase);
 
-    /// Returns whether new requests are rejected because the server is shutting down.
-    fn is_draining(&self) -> bool;
+    /// Returns whether the shutdown has begun. Each response then closes its connection.
+    fn is_stopping(&self) -> bool;
 
     /// Returns whether new requests for data are rejected.
     fn refuses_data(&self) -> bool;

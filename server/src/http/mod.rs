@@ -248,8 +248,8 @@ impl<S: Shards> Service for App<S> {
         Self::enter(self, phase);
     }
 
-    fn is_draining(&self) -> bool {
-        self.inner.has_reached(Phase::Draining)
+    fn is_stopping(&self) -> bool {
+        self.inner.has_reached(Phase::LameDuck)
     }
 
     fn refuses_data(&self) -> bool {

@@ -79,9 +79,9 @@ pub struct Settings {
 
 /// Serves `app` on `listener` until `stop` is ready, then shuts down gracefully.
 ///
-/// Readiness turns off first. After `drain_delay` new requests are rejected while requests in flight
-/// finish. Returns the number of connections that were aborted because their requests exceeded
-/// `drain_timeout`.
+/// Readiness turns off first. From then on each response closes its connection, because a load balancer may move only
+/// new connections. After `drain_delay` new requests are rejected while requests in flight finish. Returns the number
+/// of connections that were aborted because their requests exceeded `drain_timeout`.
 pub async fn serve<S: Service>(
     listener: TcpListener,
     app: S,
@@ -96,7 +96,13 @@ pub async fn serve<S: Service>(
         stop.await;
         info!("shutting down: readiness is off");
         app.enter(Phase::LameDuck);
-        sleep(drain_delay).await;
+        let delay = sleep(drain_delay);
+        // Idle connections close while their last request would still be served.
+        if let Some(until_closing) = drain_delay.checked_sub(2 * LAST_REQUEST_TIMEOUT) {
+            sleep(until_closing).await;
+            drain.send_replace(());
+        }
+        delay.await;
         app.enter(Phase::Draining);
     });
     let mut shedding = pin!(shedding::close_during_shortages(
@@ -193,7 +199,7 @@ fn serve_connection<S: Service>(
         settings.fast_path,
     );
     let bypass = Bypass::new(io);
-    if app.is_draining() || filter.is_health_only() {
+    if app.is_stopping() || filter.is_health_only() {
         state.begin_close();
     }
     let service = ConnectionService {
@@ -292,8 +298,8 @@ impl<S: Service> hyper::service::Service<Request<Incoming>> for ConnectionServic
         let Self { app, state, .. } = self;
         state.stop_awaiting_head();
         state.set_handling(true);
-        // The next round of closing would come too late.
-        if app.in_flight().ceiling().pressure() >= Pressure::Overfull {
+        // For an overfull server, the next round of closing would come too late.
+        if app.is_stopping() || app.in_flight().ceiling().pressure() >= Pressure::Overfull {
             state.begin_close();
         }
         let (head, body) = request.into_parts();

@@ -222,7 +222,7 @@ async fn fail<S: Shards>(
             let app = request.app.clone();
             request.settle(committed).await;
             let end = Instant::now() + SILENCE_MAX;
-            while Instant::now() < end && !app.is_draining() {
+            while Instant::now() < end && !app.is_stopping() {
                 sleep(SHUTDOWN_POLL_INTERVAL).await;
             }
             cut::lost()

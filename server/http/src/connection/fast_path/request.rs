@@ -270,7 +270,7 @@ impl SimpleRequest<'_> {
         let Ok(key) = key else {
             return Handled::No;
         };
-        if app.refuses_data() {
+        if app.is_stopping() || app.refuses_data() {
             return Handled::No;
         }
         let right = match self.action {

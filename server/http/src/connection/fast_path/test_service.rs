@@ -52,7 +52,7 @@ impl Service for WithoutHandlers {
 
     fn enter(&self, _: Phase) {}
 
-    fn is_draining(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         false
     }
 

@@ -131,7 +131,7 @@ impl<S: Service> Http2Connection<S> {
                     if !self.start(request, respond, requests) && !self.state.is_admitted() {
                         sleep(FLOOD_PAUSE).await;
                     }
-                    self.app.is_draining() || self.filter.is_health_only()
+                    self.app.is_stopping() || self.filter.is_health_only()
                 }
                 () = sleep_until(idle_since + idle_time_max), if requests.is_empty() => break,
             };
