@@ -10,7 +10,10 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::either::Either;
 use tracing::warn;
-use trandb_cluster::peer::network::{Accept, Network, Tcp};
+use trandb_cluster::peer::{
+    IpHints,
+    network::{Accept, Network, Tcp},
+};
 use trandb_security::{
     reload::Reloaded,
     tls::{HANDSHAKE_TIMEOUT, MaybeTlsStream, PeerTls},
@@ -21,15 +24,21 @@ use trandb_telemetry::rate::LineLimit;
 const HANDSHAKES_MAX: usize = 64;
 
 /// Connects to other nodes.
-#[derive(Debug, Clone)]
-pub struct PeerNetwork(pub Option<Arc<Reloaded<PeerTls>>>);
+#[derive(Debug, Clone, Default)]
+pub struct PeerNetwork {
+    /// The certificates, if the nodes use TLS.
+    pub tls: Option<Arc<Reloaded<PeerTls>>>,
+    /// The hints that bridge outdated DNS answers.
+    pub ip_hints: Option<Arc<IpHints>>,
+}
 
 impl PeerNetwork {
     /// Accepts other nodes with the same settings.
     pub fn listen(&self, listener: TcpListener) -> PeerListener {
         PeerListener {
             listener,
-            tls: self.0.clone(),
+            tls: self.tls.clone(),
+            ip_hints: self.ip_hints.clone(),
             handshakes: JoinSet::new(),
             by_age: VecDeque::new(),
             warnings: LineLimit::new(NonZeroU32::MIN),
@@ -42,7 +51,7 @@ impl Network for PeerNetwork {
 
     async fn connect(&self, addr: &str) -> io::Result<MaybeTlsStream> {
         let stream = Tcp.connect(addr).await?;
-        let Some(connector) = self.0.as_ref().map(|tls| tls.get().connector()) else {
+        let Some(connector) = self.tls.as_ref().map(|tls| tls.get().connector()) else {
             return Ok(Either::Left(stream));
         };
         let handshake = connector.connect(stream.peer_addr()?.ip().into(), stream);
@@ -54,6 +63,10 @@ impl Network for PeerNetwork {
             ))),
         }
     }
+
+    fn ip_hints(&self) -> Option<Arc<IpHints>> {
+        self.ip_hints.clone()
+    }
 }
 
 /// Accepts other nodes. A connection takes one of the slots for nodes only after its handshake.
@@ -61,6 +74,7 @@ impl Network for PeerNetwork {
 pub struct PeerListener {
     listener: TcpListener,
     tls: Option<Arc<Reloaded<PeerTls>>>,
+    ip_hints: Option<Arc<IpHints>>,
     handshakes: JoinSet<(io::Result<MaybeTlsStream>, SocketAddr)>,
     /// The handshakes, oldest first.
     by_age: VecDeque<AbortHandle>,
@@ -113,6 +127,10 @@ impl Accept for PeerListener {
                 }
             }
         }
+    }
+
+    fn ip_hints(&self) -> Option<Arc<IpHints>> {
+        self.ip_hints.clone()
     }
 }
 

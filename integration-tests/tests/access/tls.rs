@@ -195,7 +195,7 @@ async fn nodes_verify_each_other() {
     assert!(connects(&member, &member).await);
     assert!(!connects(&stranger, &member).await);
     assert!(!connects(&member, &stranger).await);
-    assert!(!connects(&PeerNetwork(None), &member).await);
+    assert!(!connects(&PeerNetwork::default(), &member).await);
 }
 
 #[tokio::test]
@@ -226,7 +226,10 @@ fn network(secrets: &Secrets, name: Option<&'static str>) -> PeerNetwork {
         path("@peer-ca.pem"),
         name,
     );
-    PeerNetwork(Some(tls.expect("valid")))
+    PeerNetwork {
+        tls: Some(tls.expect("valid")),
+        ip_hints: None,
+    }
 }
 
 /// Returns whether the listener yields the connection, or the connection ends first.

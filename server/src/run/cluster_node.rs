@@ -7,6 +7,7 @@ use tokio::{net::TcpListener, sync::SetOnce, time::Instant};
 use tracing::info;
 use trandb_cluster::{
     node::{ExitReason, Node, StoredNode},
+    peer::IpHints,
     replicated::{LayoutMismatch, ReplicatedShards},
 };
 use trandb_config::{ByteLimits, Config, MemberConfig};
@@ -45,7 +46,10 @@ pub(super) async fn serve_cluster_node(
         .await
         .with_context(|| format!("cannot listen for peers on {peer_listen}"))?;
     info!(address = %listener.local_addr()?, name, "listening for peers");
-    let network = PeerNetwork(layers.access.tls.peers.clone());
+    let network = PeerNetwork {
+        tls: layers.access.tls.peers.clone(),
+        ip_hints: IpHints::for_node_at(&node_config.info.peer_addr),
+    };
     let listener = network.listen(listener);
     let node = Node::start_from(stored, node_config, network, listener)?;
     let process = Process {

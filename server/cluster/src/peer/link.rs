@@ -16,6 +16,8 @@
 //! itself ([`GroupId::NODE`]) fail at once while the link is pausing, so that their caller can try
 //! another node.
 //!
+//! After a failed attempt to connect to a host name, the next attempt uses the [hint](super::ip_hints) for that name.
+//!
 //! A call whose deadline passes is cancelled. If the peer has sent nothing since the call
 //! began, the connection counts as lost: a network may drop all of its packets without either end
 //! noticing. Otherwise only that one response is late, and the other calls continue.
@@ -36,7 +38,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    AddressBook, Identity, MemberId,
+    AddressBook, Identity, IpHints, MemberId,
     frame::Message,
     handshake,
     network::{BoxedStream, DynNetwork},
@@ -54,6 +56,8 @@ use crate::{
 };
 
 type CallResult = Result<Bytes, TransportError>;
+
+type Connection = (Reader<ReadHalf<BoxedStream>>, WriteHalf<BoxedStream>);
 
 /// The calls to one node.
 #[derive(Debug)]
@@ -359,9 +363,27 @@ impl Drop for Call {
     }
 }
 
+/// Sends `message` over a new connection, and returns the response. `expected` names that response in errors.
+async fn exchange(
+    (reader, writer): &mut Connection,
+    message: Message,
+    expected: &str,
+) -> Result<Message, TransportError> {
+    let unreachable = TransportError::Unreachable;
+    let response = async {
+        write_message(writer, message).await?;
+        reader.next().await
+    };
+    timeout(HANDSHAKE_TIMEOUT, response)
+        .await
+        .map_err(|_| unreachable(format!("connected, but no {expected} in time")))?
+        .map_err(|end| unreachable(format!("connected, but no {expected}: {end}")))
+}
+
 /// Connects to a node and sends the calls of a link.
 pub(super) struct LinkTask {
     pub(super) network: Arc<dyn DynNetwork>,
+    pub(super) ip_hints: Option<Arc<IpHints>>,
     /// The ids of this node when the link was opened.
     pub(super) me: MemberId,
     pub(super) identity: Identity,
@@ -415,6 +437,7 @@ impl LinkTask {
         let mut logged_error = None;
         // A new connection shows whether a peer that has hung up is still alive.
         let mut calls_back = false;
+        let mut name_error = None;
         loop {
             if !std::mem::take(&mut calls_back)
                 && timeout(CONNECTION_IDLE_TIMEOUT, self.wait_for_call())
@@ -424,7 +447,7 @@ impl LinkTask {
             {
                 return;
             }
-            match self.connect().await {
+            match self.connect(&mut name_error).await {
                 Err(error) => {
                     self.link.state().unreachable = Some(error.clone());
                     self.link.fail_calls(false, &error);
@@ -457,27 +480,38 @@ impl LinkTask {
         }
     }
 
+    /// Makes one attempt to connect. `name_error` holds the error of the last attempt, unless that used a hint.
     async fn connect(
         &self,
-    ) -> Result<(Reader<ReadHalf<BoxedStream>>, WriteHalf<BoxedStream>), TransportError> {
+        name_error: &mut Option<TransportError>,
+    ) -> Result<Connection, TransportError> {
+        let addr = &self.to.addr;
+        if let Some(error) = name_error.take()
+            && let Some(hint) = self.ip_hints.as_ref().and_then(|it| it.resolve(addr))
+        {
+            return match self.connect_to(&hint.to_string()).await {
+                Ok((connection, Some(reached))) if reached == *addr => Ok(connection),
+                // A wrong hint says nothing about the node.
+                _ => Err(error),
+            };
+        }
+        let connected = self.connect_to(addr).await;
+        *name_error = connected.as_ref().err().cloned();
+        connected.map(|(connection, _)| connection)
+    }
+
+    /// Returns a connection to `addr`, and the peer address in the response to the greeting, if there is one.
+    async fn connect_to(&self, addr: &str) -> Result<(Connection, Option<String>), TransportError> {
         let unreachable = TransportError::Unreachable;
-        let stream = timeout(CONNECT_TIMEOUT, self.network.connect_boxed(&self.to.addr))
+        let stream = timeout(CONNECT_TIMEOUT, self.network.connect_boxed(addr))
             .await
             .map_err(|_| unreachable("no connection in time".to_owned()))?
             .map_err(|error| unreachable(error.to_string()))?;
-        let (reader, mut writer) = split(stream);
-        let mut reader = Reader::new(reader);
+        let (reader, writer) = split(stream);
+        let mut connection = (Reader::new(reader), writer);
         let point = self.identity.history().present;
-        let exchange = async {
-            let hello = handshake::new_hello(self.me, self.to.node, point);
-            write_message(&mut writer, Message::Hello(hello)).await?;
-            reader.next().await
-        };
-        let response = timeout(HANDSHAKE_TIMEOUT, exchange)
-            .await
-            .map_err(|_| unreachable("connected, but no Hello in time".to_owned()))?
-            .map_err(|end| unreachable(format!("connected, but no Hello: {end}")))?;
-        match response {
+        let hello = handshake::new_hello(self.me, self.to.node, point);
+        match exchange(&mut connection, Message::Hello(hello), "Hello").await? {
             Message::Hello(response) => {
                 handshake::check_hello_response(self.me, self.to.node, &response)?;
                 self.identity.check_timeline(&response)?;
@@ -488,7 +522,14 @@ impl LinkTask {
             Message::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(unreachable("connected, but no Hello".to_owned())),
         }
-        Ok((reader, writer))
+        let Some(hints) = &self.ip_hints else {
+            return Ok((connection, None));
+        };
+        let reached = match exchange(&mut connection, hints.greeting(), "greeting").await? {
+            Message::Response { body, .. } => hints.handle_response(&body),
+            _ => None,
+        };
+        Ok((connection, reached))
     }
 
     /// Sends calls over a connection until it ends. Returns false if the link is closed.

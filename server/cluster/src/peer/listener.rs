@@ -1,7 +1,7 @@
 //! The server side of the connections from other nodes.
 
 use std::{
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -20,6 +20,7 @@ use super::{
     Identity,
     frame::{Hello, Message, VERSION},
     handshake::{self, PeerKind},
+    ip_hints::{IpHints, is_greeting},
     network::{Accept, BoxedStream, DynAccept},
     outbox::Outbox,
     stream::{CloseReason, Reader, WriterAction, write_batches, write_message},
@@ -44,6 +45,7 @@ const REFUSAL_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Listener {
     accept: Box<dyn DynAccept>,
+    ip_hints: Option<Arc<IpHints>>,
     identity: Identity,
 }
 
@@ -51,6 +53,7 @@ impl Listener {
     /// Creates a listener for the node that `identity` names, now or later.
     pub fn new(accept: impl Accept, identity: Identity) -> Self {
         Self {
+            ip_hints: accept.ip_hints(),
             accept: Box::new(accept),
             identity,
         }
@@ -82,10 +85,12 @@ impl Listener {
             };
             match accepted {
                 Ok((stream, from)) if connections.len() < INCOMING_CONNECTIONS_MAX => {
-                    let identity = self.identity.clone();
+                    let (identity, ip_hints) = (self.identity.clone(), self.ip_hints.clone());
                     let (handler, stopped) = (Arc::clone(&handler), stopped.clone());
                     connections.spawn(async move {
-                        (from, serve_stream(stream, identity, handler, stopped).await)
+                        let served =
+                            serve_stream(stream, from.ip(), identity, ip_hints, handler, stopped);
+                        (from, served.await)
                     });
                 }
                 Ok((_, from)) => warn!(%from, "dropped a connection: too many connections"),
@@ -124,7 +129,9 @@ fn log_end(from: SocketAddr, end: &CloseReason, next_warning: &mut Instant) {
 
 async fn serve_stream<H: Handler>(
     stream: BoxedStream,
+    source: IpAddr,
     identity: Identity,
+    ip_hints: Option<Arc<IpHints>>,
     handler: Arc<H>,
     stopped: watch::Receiver<bool>,
 ) -> CloseReason {
@@ -168,7 +175,9 @@ async fn serve_stream<H: Handler>(
     };
     let responses = Arc::new(ResponseQueue::default());
     let mut incoming = IncomingConnection {
+        source,
         identity,
+        ip_hints,
         hello,
         timeline: point.timeline,
         peer_kind,
@@ -190,7 +199,10 @@ async fn serve_stream<H: Handler>(
 
 /// A connection from a peer. Dropping it cancels its pending requests.
 struct IncomingConnection<H> {
+    /// The peer's IP address.
+    source: IpAddr,
     identity: Identity,
+    ip_hints: Option<Arc<IpHints>>,
     /// The peer's Hello.
     hello: Hello,
     /// The timeline of this node during the handshake.
@@ -237,6 +249,19 @@ impl<H: Handler> IncomingConnection<H> {
     fn handle_message(&mut self, message: Message) -> Result<(), CloseReason> {
         match message {
             Message::Ping { call } => self.responses.push(call, Message::Pong { call }),
+            Message::Request {
+                call,
+                to,
+                group,
+                body,
+                ..
+            } if self.ip_hints.is_some() && is_greeting(to, group) => {
+                // Only the first greeting is answered, which bounds the unsent responses.
+                let body = (self.ip_hints.take())
+                    .and_then(|hints| hints.handle_greeting(&body, self.source))
+                    .ok_or(CloseReason::UnexpectedMessage)?;
+                self.responses.push(call, Message::Response { call, body });
+            }
             Message::Request {
                 call,
                 to,

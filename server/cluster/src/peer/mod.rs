@@ -48,6 +48,7 @@
 mod address_book;
 pub mod frame;
 mod handshake;
+mod ip_hints;
 mod link;
 mod listener;
 pub mod network;
@@ -61,6 +62,7 @@ pub(crate) use self::{
 };
 pub use self::{
     handshake::{Identity, MemberId},
+    ip_hints::IpHints,
     listener::Listener,
     peers::Peers,
 };

@@ -3,13 +3,15 @@
 //! A node boxes its network and its streams. So nodes have no type parameter, and this crate compiles their code once
 //! for all programs and tests. The cost is one indirect call for each read and write of a connection.
 
-use std::{fmt, io, net::SocketAddr};
+use std::{fmt, io, net::SocketAddr, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
 };
+
+use super::IpHints;
 
 /// A bidirectional stream of bytes.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -23,6 +25,11 @@ pub trait Network: Send + Sync + 'static {
 
     /// Connects to `addr` (`host:port`). A host name is resolved each time.
     fn connect(&self, addr: &str) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// The hints of a network whose host names may resolve to outdated IP addresses.
+    fn ip_hints(&self) -> Option<Arc<IpHints>> {
+        None
+    }
 }
 
 /// Accepts connections.
@@ -33,6 +40,11 @@ pub trait Accept: Send + 'static {
     /// Returns the next connection and its remote address. Cancel safe: dropping the future loses
     /// no connection.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
+
+    /// The same hints as [`Network::ip_hints`].
+    fn ip_hints(&self) -> Option<Arc<IpHints>> {
+        None
+    }
 }
 
 /// A stream of any network.

@@ -15,7 +15,7 @@ use tokio::{
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 
 use super::{
-    AddressBook, Identity, MemberId,
+    AddressBook, Identity, IpHints, MemberId,
     link::{BeginError, Call, Link, LinkTask},
     network::{DynNetwork, Network},
 };
@@ -43,6 +43,7 @@ pub(crate) trait PeerFilter: Debug + Send + Sync {
 #[derive(Debug)]
 pub struct Peers {
     network: Arc<dyn DynNetwork>,
+    ip_hints: Option<Arc<IpHints>>,
     identity: Identity,
     addresses: Arc<AddressBook>,
     filter: OnceLock<Arc<dyn PeerFilter>>,
@@ -65,6 +66,7 @@ impl Peers {
     /// Creates a transport for the node that `identity` names, now or later.
     pub fn new(network: impl Network, identity: Identity) -> Self {
         Self {
+            ip_hints: network.ip_hints(),
             network: Arc::new(network),
             identity,
             addresses: Arc::default(),
@@ -77,6 +79,7 @@ impl Peers {
     pub(crate) fn without_history(&self) -> Self {
         Self {
             network: Arc::clone(&self.network),
+            ip_hints: self.ip_hints.clone(),
             identity: Identity::assigned(self.identity.get()),
             addresses: Arc::default(),
             filter: OnceLock::new(),
@@ -233,6 +236,7 @@ impl Peers {
         let link = Arc::new(Link::new());
         let task = LinkTask {
             network: Arc::clone(&self.network),
+            ip_hints: self.ip_hints.clone(),
             me: links.me,
             identity: self.identity.clone(),
             to: to.clone(),

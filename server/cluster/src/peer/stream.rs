@@ -119,7 +119,10 @@ pub(super) async fn write_message(
     message: Message,
 ) -> io::Result<()> {
     let mut output = BytesMut::new();
-    Encoder::new(message).put_frame(&mut output);
+    let mut encoder = Encoder::new(message);
+    while encoder.remaining() > 0 {
+        encoder.put_frame(&mut output);
+    }
     send(io, &output).await
 }
 
