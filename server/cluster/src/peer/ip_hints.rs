@@ -3,7 +3,8 @@
 //! A pod of Kubernetes keeps its host name when it restarts, and gets a new IP address. DNS caches return the former
 //! address for a while, usually 30 s. So a node with a host name sends a *greeting* as the first request of each
 //! connection. The greeting has its peer address, and the listener notes the IP address from which the greeting came.
-//! When a connection to that peer address fails, the next attempt uses this hint.
+//! When a connection to that peer address fails, the next attempt uses this hint. Once the hint has worked, other
+//! connections try it first, so that their calls do not wait for the outdated address.
 //!
 //! A greeting and its response also carry the sender's hints. Two nodes that have both restarted thus find each other
 //! through a third node.
@@ -39,8 +40,17 @@ const HINT_LIFETIME: Duration = Duration::from_mins(1);
 /// The longest host name, with a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 
-/// IP addresses by peer address, each with the end of its lifetime.
-type Hints = BTreeMap<String, (IpAddr, Instant)>;
+/// IP addresses by peer address.
+type Hints = BTreeMap<String, Hint>;
+
+#[derive(Debug)]
+struct Hint {
+    ip: IpAddr,
+    /// The end of its lifetime.
+    end: Instant,
+    /// Whether its last use has led to the node.
+    has_worked: bool,
+}
 
 /// The IP addresses from which other nodes have called lately. They bridge outdated DNS answers.
 #[derive(Debug)]
@@ -78,15 +88,25 @@ impl IpHints {
     /// Ignores poisoning: no code panics while it holds the lock.
     fn unexpired(&self, now: Instant) -> MutexGuard<'_, Hints> {
         let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
-        hints.retain(|_, (_, end)| now < *end);
+        hints.retain(|_, hint| now < hint.end);
         hints
     }
 
-    /// Returns `addr` with a hint in place of its host name.
-    pub(super) fn resolve(&self, addr: &str) -> Option<SocketAddr> {
-        let (ip, _) = *self.unexpired(Instant::now()).get(addr)?;
+    /// Returns `addr` with a hint in place of its host name, if the name has failed or the hint has worked.
+    pub(super) fn resolve(&self, addr: &str, has_name_failed: bool) -> Option<SocketAddr> {
+        let hints = self.unexpired(Instant::now());
+        let hint = hints
+            .get(addr)
+            .filter(|it| has_name_failed || it.has_worked)?;
         let (_, port) = addr.rsplit_once(':')?;
-        Some(SocketAddr::new(ip, port.parse().ok()?))
+        Some(SocketAddr::new(hint.ip, port.parse().ok()?))
+    }
+
+    /// Records whether the hint for `addr` has led to its node.
+    pub(super) fn record_use(&self, addr: &str, has_worked: bool) {
+        if let Some(hint) = self.unexpired(Instant::now()).get_mut(addr) {
+            hint.has_worked = has_worked;
+        }
     }
 
     /// This node's greeting. No other call has its number.
@@ -124,7 +144,7 @@ impl IpHints {
     fn encode_greeting(&self) -> Bytes {
         let now = Instant::now();
         let hints = (self.unexpired(now).iter())
-            .map(|(addr, (ip, end))| (addr.clone(), *ip, end.duration_since(now)))
+            .map(|(addr, hint)| (addr.clone(), hint.ip, hint.end.duration_since(now)))
             .collect();
         let addr = self.addr.clone();
         encode(&Greeting { addr, hints })
@@ -137,11 +157,21 @@ impl IpHints {
         for (addr, ip, lifetime) in received {
             let end = now + lifetime.min(HINT_LIFETIME);
             let is_kept = match hints.get(&addr) {
-                Some((_, known_end)) => *known_end <= end,
+                Some(known) => known.end <= end,
                 None => hints.len() < PEERS_MAX && addr.len() <= ADDRESS_BYTES_MAX,
             };
             if is_kept {
-                hints.insert(addr, (ip, end));
+                let has_worked = hints
+                    .get(&addr)
+                    .is_some_and(|it| it.ip == ip && it.has_worked);
+                hints.insert(
+                    addr,
+                    Hint {
+                        ip,
+                        end,
+                        has_worked,
+                    },
+                );
             }
         }
     }

@@ -486,14 +486,18 @@ impl LinkTask {
         name_error: &mut Option<TransportError>,
     ) -> Result<Connection, TransportError> {
         let addr = &self.to.addr;
-        if let Some(error) = name_error.take()
-            && let Some(hint) = self.ip_hints.as_ref().and_then(|it| it.resolve(addr))
+        if let Some(hints) = &self.ip_hints
+            && let Some(hint) = hints.resolve(addr, name_error.is_some())
         {
-            return match self.connect_to(&hint.to_string()).await {
-                Ok((connection, Some(reached))) if reached == *addr => Ok(connection),
-                // A wrong hint says nothing about the node.
-                _ => Err(error),
+            let connection = match self.connect_to(&hint.to_string()).await {
+                Ok((connection, Some(reached))) if reached == *addr => Some(connection),
+                _ => None,
             };
+            hints.record_use(addr, connection.is_some());
+            // The error of a wrong hint would say nothing about the node.
+            let gone = || TransportError::Unreachable(format!("it is no longer at {hint}"));
+            let error = name_error.take().unwrap_or_else(gone);
+            return connection.ok_or(error);
         }
         let connected = self.connect_to(addr).await;
         *name_error = connected.as_ref().err().cloned();

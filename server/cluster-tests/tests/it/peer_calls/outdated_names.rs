@@ -98,6 +98,10 @@ fn restarted_node_is_found_through_a_third_node_for_a_minute() {
             let peers = start(node, &format!("n{node}:1"), 1).await;
             assert!(reaches(&peers, "seed:1").await);
             assert_eq!(reaches(&peers, "outdated:1").await, is_found);
+            // A call to the node's id has a connection of its own.
+            let to = address(2, "outdated:1");
+            let first = peers.call(&to, request("first"), deadline_in_ms(5000));
+            assert_eq!(first.await.is_ok(), is_found);
             Ok(())
         });
     }
