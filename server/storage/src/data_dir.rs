@@ -20,17 +20,24 @@ use crate::{
 const FORMAT: u64 = 1;
 
 const LOCK_FILE: &str = "LOCK";
-const FORMAT_FILE: &str = "FORMAT";
-const FORMAT_TEMPORARY: &str = "FORMAT.new";
+pub(crate) const FORMAT_FILE: &str = "FORMAT";
+pub(crate) const FORMAT_TEMPORARY: &str = "FORMAT.new";
 const FORMAT_PREFIX: &str = "trandb data ";
-const FOLDERS: [&str; 2] = ["log", "snapshots"];
+pub(crate) const FOLDERS: [&str; 2] = ["log", "snapshots"];
+pub(crate) const CHECKPOINTS_FOLDER: &str = "checkpoints";
 
 /// The usual size of the file `FORMAT`.
 const FORMAT_BYTES: u64 = 64;
 
 /// Files that may stand in a directory without data, beside hidden ones. `lost+found` is in the root of
 /// each ext4 volume.
-const IGNORED: &[&str] = &[LOCK_FILE, FORMAT_TEMPORARY, RESERVE_FILE, "lost+found"];
+const IGNORED: &[&str] = &[
+    LOCK_FILE,
+    FORMAT_TEMPORARY,
+    RESERVE_FILE,
+    CHECKPOINTS_FOLDER,
+    "lost+found",
+];
 
 /// A data directory that this process has locked. The lock is released when the last clone and the
 /// last [`Journal`](crate::Journal) on it are dropped, or the process ends.
@@ -41,6 +48,7 @@ const IGNORED: &[&str] = &[LOCK_FILE, FORMAT_TEMPORARY, RESERVE_FILE, "lost+foun
 /// RESERVE                 space for snapshots on a full disk, without content
 /// log/<number>.segment    segments of the journal
 /// snapshots/<stream>-<position>.snapshot
+/// checkpoints/<number>/   earlier states of the directory
 /// ```
 #[derive(Clone)]
 pub struct DataDir {

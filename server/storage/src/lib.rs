@@ -40,7 +40,7 @@ pub use data_dir::DataDir;
 pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
 pub use ids::{Position, StreamId};
 pub use journal::{
-    DiskState, Fsync, Journal, JournalDriver, JournalOptions, JournalStats, Record, Recovery,
-    Reservation, SnapshotWriter,
+    Checkpoint, DiskState, Fsync, Journal, JournalDriver, JournalOptions, JournalStats, Record,
+    Recovery, Reservation, SnapshotWriter,
 };
 pub use snapshot::SnapshotReader;

@@ -361,6 +361,11 @@ impl ClusterMap {
         members.any(|member| member.predecessors.contains(&node))
     }
 
+    /// Whether `node` is older than this map, and neither a member nor departing.
+    pub fn has_disowned(&self, node: NodeId) -> bool {
+        node <= self.last_node_id && self.info(node).is_none()
+    }
+
     /// The member with this node id.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.values().find(|member| member.node == node)

@@ -111,6 +111,7 @@ use membership::{
     eviction, handover,
     join::{Joined, Joiner},
     relocation,
+    restart::RestartCheck,
 };
 use replicas::{groups::Groups, incoming_shards::IncomingShards};
 use request_handler::RequestHandler;
@@ -303,25 +304,19 @@ impl Node {
             let _ = identity.assign(MemberId { cluster, node });
         }
         let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
-        let has_moved_on = |map| relocation::has_moved_on(map, node, &history);
-        if newest_map.as_ref().is_some_and(has_moved_on) {
-            self.lifecycle.request_exit(ExitReason::MovedOn);
-            return;
-        }
-        let is_overtaken = match &stored_map {
-            Some(own) => {
-                recovery::is_overtaken(&self.peers, (own, newest_map.as_ref()), addresses).await
+        if let Some(disk) = &self.disk {
+            let check = RestartCheck {
+                me: (node, &name),
+                disk,
+                peers: &self.peers,
+                history: &history,
+                stored_map: stored_map.as_ref(),
+                newest_map: newest_map.as_ref(),
+            };
+            if let Err(reason) = check.run(addresses).await {
+                self.lifecycle.request_exit(reason);
+                return;
             }
-            None => false,
-        };
-        if let Some(disk) = self
-            .disk
-            .as_ref()
-            .filter(|it| is_overtaken || it.is_overtaken())
-        {
-            disk.mark_as_overtaken();
-            self.lifecycle.request_exit(ExitReason::Overtaken);
-            return;
         }
         let builder = MemberBuilder {
             config,
@@ -452,6 +447,9 @@ impl Node {
         self.lifecycle.reached(Phase::Closed).await;
         self.peers.shut_down(deadline).await;
         if let Some(disk) = &self.disk {
+            if self.is_evicted() && self.lifecycle.must_exit() {
+                disk.set_evicted_in(self.map().map(|map| map.cluster_epoch()));
+            }
             disk.close().await;
         }
     }

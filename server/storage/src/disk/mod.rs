@@ -15,7 +15,7 @@ pub(crate) const SYNC_BYTES: usize = 2 << 20;
 /// The file that holds the [reserve](crate::reserve).
 pub(crate) const RESERVE_FILE: &str = "RESERVE";
 
-/// The files below one folder. Names are relative to it, with at most one `/`.
+/// The files below one folder. Names are relative to it.
 ///
 /// As with POSIX, a file's content survives a crash after [`DiskFile::sync_data`], and its name
 /// after [`Disk::sync_dir`].
@@ -47,6 +47,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Returns the device and the number of a file or folder. No other file gets them while this one
     /// is open.
     fn identity(&self, name: &str) -> io::Result<(u64, u64)>;
+
+    /// Returns the space that further files can take, in bytes.
+    fn free_bytes(&self) -> io::Result<u64>;
 
     /// Returns the space that [`Disk::resize_reserve`] holds, in bytes.
     fn reserve_bytes(&self) -> io::Result<u64>;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{FallocateFlags, fallocate},
+    fs::{FallocateFlags, fallocate, statvfs},
     io::{Errno, retry_on_intr},
 };
 
@@ -91,6 +91,11 @@ impl Disk for RealDisk {
     fn identity(&self, name: &str) -> io::Result<(u64, u64)> {
         let metadata = fs::metadata(self.full(name))?;
         Ok((metadata.dev(), metadata.ino()))
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let space = statvfs(&self.root)?;
+        Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
     fn reserve_bytes(&self) -> io::Result<u64> {

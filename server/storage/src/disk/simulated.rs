@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    path::Path,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -102,6 +103,23 @@ impl SimulatedDisk {
         Self {
             state: Arc::new(Mutex::new(self.lock().clone())),
         }
+    }
+
+    /// Returns a copy that has only the content of `folder`.
+    #[must_use]
+    pub fn duplicate_folder(&self, folder: &str) -> Self {
+        let copy = self.duplicate();
+        let inner = self
+            .lock()
+            .folders
+            .clone()
+            .into_iter()
+            .filter_map(|(name, content)| {
+                let rest = Path::new(&name).strip_prefix(folder).ok()?;
+                Some((rest.to_str()?.to_owned(), content))
+            });
+        copy.lock().folders = inner.collect();
+        copy
     }
 
     /// Returns the number of operations so far that change the disk or sync it.
@@ -389,6 +407,10 @@ impl Disk for SimulatedDisk {
         } else {
             (0, state.find(name)?)
         })
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.lock().free_bytes)
     }
 
     fn reserve_bytes(&self) -> io::Result<u64> {

@@ -38,7 +38,7 @@ impl OpenSegment {
 pub(super) struct Log {
     pub(super) segment: OpenSegment,
     /// The start of the next frame.
-    offset: usize,
+    pub(super) offset: usize,
     /// Offset up to which the segment is synced.
     synced: usize,
     /// Position after the last byte written.

@@ -13,6 +13,7 @@ use crate::{
 };
 
 mod calls;
+mod checkpoint;
 mod format;
 mod log;
 mod reader;
@@ -22,6 +23,7 @@ mod shared;
 mod snapshot_writer;
 mod streams;
 
+pub use checkpoint::Checkpoint;
 pub use recovery::{Record, Recovery};
 pub use snapshot_writer::SnapshotWriter;
 
@@ -300,6 +302,11 @@ impl Journal {
         position: Position,
     ) -> Result<SnapshotReader, OpenError> {
         SnapshotReader::open(self.shared.disk(), stream, position.0)
+    }
+
+    /// Begins a copy of the directory with all records so far. Write only one at a time. Blocks for the disk.
+    pub fn begin_checkpoint(&self) -> std::io::Result<Checkpoint> {
+        Checkpoint::begin(&self.shared)
     }
 
     /// Returns the directory.

@@ -83,7 +83,7 @@ impl Recovery {
 
 impl Drop for Recovery {
     fn drop(&mut self) {
-        lock(&self.shared.segments).recovering = false;
+        lock(&self.shared.segments).readers -= 1;
     }
 }
 
@@ -119,7 +119,7 @@ pub(super) fn open(
 
     let (log, mut segments) = continue_log(directory, &reader, segment_bytes)?;
     segments.log_start = log_start;
-    segments.recovering = true;
+    segments.readers = 1;
     segments.data_bytes_peak = snapshots.values().map(|(_, bytes)| bytes).sum();
     let recovery = Recovery {
         reader: Reader::again(Arc::clone(disk), &reader.used),

@@ -46,8 +46,8 @@ pub(super) struct Segments {
     pub(super) snapshots_due_before: u64,
     /// The largest size of the data since `snapshots_due_before` was set.
     pub(super) data_bytes_peak: u64,
-    /// A `Recovery` reads the log.
-    pub(super) recovering: bool,
+    /// The recoveries and checkpoints that read the log. No segment is deleted or reused meanwhile.
+    pub(super) readers: usize,
     pub(super) allocator_called: bool,
 }
 
@@ -106,7 +106,7 @@ impl Segments {
         has_failed: bool,
     ) -> Option<Task> {
         let oldest = self.full.front().copied();
-        let old = oldest.filter(|oldest| oldest.end <= self.log_start && !self.recovering);
+        let old = oldest.filter(|oldest| oldest.end <= self.log_start && self.readers == 0);
         let old = old.map(|oldest| oldest.number);
         if self.spare.is_empty() || has_failed || self.allocated_until(segment_bytes) < wanted {
             let number = self.next_number;

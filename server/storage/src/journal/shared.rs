@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     pub(super) options: JournalOptions,
     pub(super) segment_bytes: usize,
     buffer: Mutex<Buffer>,
-    log: Mutex<Log>,
+    pub(super) log: Mutex<Log>,
     /// Never held while the disk works: async code takes it.
     pub(super) segments: Mutex<Segments>,
     /// Held while files are allocated or deleted.

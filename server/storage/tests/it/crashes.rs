@@ -76,3 +76,19 @@ fn property_is_old_or_new_after_a_crash() {
         );
     }
 }
+
+#[test]
+fn checkpoint_holds_all_records_before_it_and_no_later_one() {
+    for seed in 0..30 {
+        let mut model = Model::new(seed);
+        model.open().expect("a new directory");
+        for _ in 0..3 {
+            model.run(40).expect("no fault");
+            let mut copy = model.checkpoint();
+            for _ in 0..2 {
+                copy.open().unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+                copy.run(20).expect("no fault");
+            }
+        }
+    }
+}

@@ -17,6 +17,9 @@ use trandb_storage::{
 const SNAPSHOT_STREAMS: u64 = 3;
 const STREAMS: u64 = 5;
 
+/// The last action, which may close the journal and open it again.
+const REOPEN: u8 = 19;
+
 /// A record that was appended. Its content follows from its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Appended {
@@ -150,16 +153,17 @@ impl Model {
     /// Uses the journal in a random way.
     pub(crate) fn run(&mut self, actions: usize) -> Result<(), Crashed> {
         for _ in 0..actions {
-            self.act()?;
+            let action = self.random.u8(..=REOPEN);
+            self.act(action)?;
             let journal = self.journal.as_ref().expect("it is open");
             self.durable = self.durable.max(journal.durable());
         }
         Ok(())
     }
 
-    fn act(&mut self) -> Result<(), Crashed> {
+    fn act(&mut self, action: u8) -> Result<(), Crashed> {
         let journal = self.journal.as_ref().expect("it is open");
-        match self.random.u8(..20) {
+        match action {
             0..10 => self.append(),
             10..16 => journal.step().map_err(|_| Crashed)?,
             16 => {
@@ -217,6 +221,29 @@ impl Model {
             snapshot.finish()
         };
         write().map_err(|_| Crashed)
+    }
+
+    /// Takes a checkpoint while the journal goes on, and returns the model of what it must hold after a power cut.
+    pub(crate) fn checkpoint(&mut self) -> Self {
+        let journal = self.journal.as_ref().expect("it is open");
+        let mut copy = Self {
+            appended: self.appended.clone(),
+            released: self.released.clone(),
+            durable: journal.end(),
+            next_id: self.next_id,
+            ..Self::new(self.random.u64(..))
+        };
+        let checkpoint = journal.begin_checkpoint().expect("no fault");
+        for _ in 0..100 {
+            let action = self.random.u8(..REOPEN);
+            self.act(action).expect("no fault");
+        }
+        let path = checkpoint.write().expect("no fault");
+        copy.disk = self
+            .disk
+            .duplicate_folder(path.trim_start_matches("simulated/"));
+        copy.disk.crash();
+        copy
     }
 
     /// Drops the journal without closing it, as a killed process does.

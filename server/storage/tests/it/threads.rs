@@ -249,6 +249,7 @@ impl Disk for BlockingDisk {
         list(folder: &str) -> io::Result<Vec<String>>;
         sync_dir(folder: &str) -> io::Result<()>;
         identity(name: &str) -> io::Result<(u64, u64)>;
+        free_bytes() -> io::Result<u64>;
         reserve_bytes() -> io::Result<u64>;
         resize_reserve(bytes: u64) -> io::Result<()>;
         random() -> u64;

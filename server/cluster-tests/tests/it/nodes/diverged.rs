@@ -226,3 +226,134 @@ async fn dead_nodes_begin_no_recovery_of_their_own() {
     let cluster = cluster.run().await;
     assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
 }
+
+/// Two nodes go on although they were declared dead. However they meet the recovered cluster, neither side loses a write.
+#[tokio::test(start_paused = true)]
+async fn checkpoint_keeps_the_writes_of_nodes_that_were_declared_dead() {
+    for variant in 0..8 {
+        let [restarts, is_removed, is_lazy] = [1, 2, 4].map(|bit| variant & bit != 0);
+        let fsync = if is_lazy {
+            Fsync::EverySecond
+        } else {
+            Fsync::Always
+        };
+        let mut cluster = Cluster::new(3).on_disks(fsync).run().await;
+        cluster.network.isolate(&[FIRST]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        cluster.write(SECOND, "k", "second").await;
+        sleep(Duration::from_secs(2)).await;
+        if restarts {
+            cluster.stop(BYSTANDER).await;
+            cluster.stop(SECOND).await;
+        }
+        if is_removed {
+            cluster.remove(FIRST, BYSTANDER).await;
+        }
+        cluster.network.heal();
+        cluster.start_all();
+        let epoch = |at| cluster.node(at).replica(SHARD, |status, _| status.epoch);
+        within(20, "the replica is replaced", || {
+            epoch(SECOND) == epoch(FIRST)
+        })
+        .await;
+        assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
+
+        // The steps of the manual.
+        let (kept, checkpoint) = (
+            cluster.copy(SECOND),
+            cluster.disk(SECOND).duplicate_folder("checkpoints/1"),
+        );
+        let machine = &mut cluster.machines[kept];
+        "kept:8081".clone_into(&mut machine.config.info.peer_addr);
+        (machine.disk, machine.config.seeds) = (Some(checkpoint), vec!["kept:8081".to_owned()]);
+        cluster.join(kept).await;
+        cluster
+            .recover(kept, &[FIRST, BYSTANDER])
+            .await
+            .expect("recovered");
+        for (at, text) in [(kept, "second"), (SECOND, "first")] {
+            assert_eq!(
+                cluster.read(at, "k").await.value,
+                value(text),
+                "variant {variant}"
+            );
+        }
+        cluster.crash(&[FIRST, BYSTANDER, SECOND, kept]);
+    }
+}
+
+/// The dead nodes learn of their removal while they run, or at a start.
+#[tokio::test(start_paused = true)]
+async fn removed_nodes_do_not_start_while_the_recovered_cluster_is_down() {
+    for restarts in [false, true] {
+        let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+        cluster.network.isolate(&[FIRST]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        cluster.remove(FIRST, BYSTANDER).await;
+        cluster.remove(FIRST, SECOND).await;
+        within(30, "the nodes have departed", || {
+            cluster.status(FIRST).departing.is_empty()
+        })
+        .await;
+        if restarts {
+            cluster.crash(&[BYSTANDER, SECOND]);
+        }
+        cluster.network.heal();
+        cluster.start_all();
+        for at in [BYSTANDER, SECOND] {
+            within(20, "the node exits", || cluster.exit_reason(at).is_some()).await;
+            cluster.stop(at).await;
+        }
+
+        cluster.network.isolate(&[FIRST]);
+        cluster.start_all();
+        sleep(Duration::from_secs(4)).await;
+        for at in [BYSTANDER, SECOND] {
+            assert_eq!(cluster.exit_reason(at), Some(ExitReason::Removed));
+            assert!(cluster.node(at).router().is_none());
+        }
+    }
+}
+
+/// The founders have left, but old copies of their directories still have a majority.
+#[tokio::test(start_paused = true)]
+async fn old_copies_of_former_members_change_nothing() {
+    for starts_apart in [false, true] {
+        let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+        let former = [BYSTANDER, SECOND];
+        let copies = former.map(|at| cluster.copy(at));
+        for at in copies {
+            cluster.disk(at).restart_process();
+        }
+        for at in former {
+            cluster.remove(FIRST, at).await;
+            within(20, "the node exits", || cluster.exit_reason(at).is_some()).await;
+            cluster.crash(&[at]);
+        }
+        within(30, "the nodes have departed", || {
+            cluster.status(FIRST).departing.is_empty()
+        })
+        .await;
+        cluster.write(FIRST, "k", "first").await;
+
+        if starts_apart {
+            cluster.network.isolate(&[FIRST]);
+            // Each election raises their term.
+            for _ in 0..4 {
+                for at in copies {
+                    cluster.join(at).await;
+                }
+                cluster.write(copies[0], "k", "second").await;
+                cluster.crash(&copies);
+            }
+        }
+        for at in copies {
+            cluster.start(at);
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.node(copies[0]).router().is_some(), starts_apart);
+        cluster.network.heal();
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.read(FIRST, "k").await.value, value("first"));
+    }
+}

@@ -294,7 +294,10 @@ async fn member_that_the_survivor_has_missed_ends_with_its_data() {
     cluster.crash(&[0, 1, missed]);
     cluster.join(2).await;
     cluster.recover(2, &[0, 1]).await.expect("recovered");
-    cluster.start(missed);
+    // Beside the survivor, the node would exit before it starts any replica.
+    cluster.network.isolate(&[missed]);
+    cluster.join(missed).await;
+    cluster.network.heal();
     within(20, "the node ends", || {
         cluster.exit_reason(missed).is_some()
     })

@@ -7,7 +7,11 @@ use std::sync::Arc;
 
 use trandb_storage::{Journal, SnapshotError, StreamId};
 
-use crate::{bootstrap::Commitment, codec::encode_record, ids::GroupId};
+use crate::{
+    bootstrap::Commitment,
+    codec::encode_record,
+    ids::{Epoch, GroupId},
+};
 
 mod addresses;
 mod first_node;
@@ -27,6 +31,9 @@ const UNSYNCED: &str = "unsynced";
 
 /// The property of a survivor's directory whose cluster has gone on without it.
 const OVERTAKEN: &str = "overtaken";
+
+/// The property with the epoch of the cluster in which the node has exited as a former member.
+const EVICTED_IN: &str = "evicted-in";
 
 /// The data directory of a running node.
 pub(super) struct NodeDisk {
@@ -63,6 +70,24 @@ impl NodeDisk {
     pub(super) fn mark_as_overtaken(&self) {
         if let Err(error) = self.journal.directory().set_property(OVERTAKEN, "yes") {
             tracing::warn!(%error, "cannot mark the data directory as overtaken: do not start it again");
+        }
+    }
+
+    /// The epoch of the cluster in which the node has exited as a former member.
+    pub(super) fn evicted_in(&self) -> Option<Epoch> {
+        let epoch = self.journal.directory().property(EVICTED_IN)?;
+        epoch.parse().ok().map(Epoch)
+    }
+
+    /// Keeps the node from starting unless it reaches the cluster of that epoch, or ends that. Blocks for the disk.
+    pub(super) fn set_evicted_in(&self, epoch: Option<Epoch>) {
+        let value = epoch.map(|epoch| epoch.0.to_string());
+        if let Err(error) = self
+            .journal
+            .directory()
+            .change_properties(&[(EVICTED_IN, value.as_deref())])
+        {
+            tracing::warn!(%error, "cannot record in the data directory whether this node is a member");
         }
     }
 

@@ -10,4 +10,5 @@ pub(super) mod handover;
 pub(super) mod join;
 pub(super) mod join_progress;
 pub(super) mod relocation;
+pub(super) mod restart;
 pub(super) mod upgrade;

@@ -1,5 +1,6 @@
 //! Asks one node what it holds. These calls also reach a node in [quarantine](super::quarantine).
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::quorum_loss::ReplicaSummary;
@@ -9,7 +10,7 @@ use crate::{
     limits::PEER_REQUEST_TIMEOUT,
     node::peer_request::PeerRequest,
     peer::Peers,
-    transport::{Address, Refusal, TransportError},
+    transport::{Address, Refusal, Request, TransportError},
 };
 
 /// Fetches the summaries of one node. A release before version 13 refuses the first request, and gets the older one.
@@ -36,4 +37,10 @@ pub(super) async fn fetch_map(peers: &Peers, to: &Address) -> Option<ClusterMap>
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
     let response = peers.call_unfiltered(to, PeerRequest::ClusterMap.to_request(), deadline);
     ClusterMap::decode(&response.await.ok()?).ok()
+}
+
+/// Calls exactly this address. A node that is starting has no address book yet.
+pub(super) async fn ask_at(peers: &Peers, to: &Address, request: Request) -> Option<Bytes> {
+    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+    peers.call_at(to, request, deadline).await.ok()
 }

@@ -62,7 +62,8 @@
 //!   of partial copies.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A survivor that starts never replaces the replicas of a running majority ([`overtaken`]).
-//! - A node that the recovered map lacks keeps its outdated replicas.
+//! - A node that the recovered map lacks keeps its outdated replicas. Any other node first keeps a checkpoint of them.
+//! - A node that the map lacks starts only if a group needs it ([`former_members`]).
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child
 //!   ([`undone_shards`]).
@@ -76,6 +77,7 @@
 mod admission;
 mod automatic;
 mod epochs;
+mod former_members;
 mod inquiries;
 mod kept_splits;
 mod manual;
@@ -92,6 +94,7 @@ pub(crate) use undone_shards::answer_for_undone_shard;
 pub(super) use admission::{accept_map, may_serve};
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
+pub(super) use former_members::is_needed;
 pub(super) use kept_splits::find_kept_splits;
 pub(super) use manual::recover;
 pub(super) use overtaken::is_overtaken;

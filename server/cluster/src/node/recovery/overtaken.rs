@@ -10,12 +10,11 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use tokio::time::Instant;
 use trandb_engine::ShardId;
 
 use super::{
+    inquiries::ask_at,
     quorum_loss::{ReplicaSummary, has_majority},
     summaries::summaries_of_group,
 };
@@ -24,10 +23,10 @@ use crate::{
     cluster_map::ClusterMap,
     codec::{decode, encode},
     ids::{Epoch, GroupId, NodeId},
-    limits::{PEER_REQUEST_TIMEOUT, SHARDS_MAX},
+    limits::SHARDS_MAX,
     node::peer_request::PeerRequest,
     peer::Peers,
-    transport::{Address, Request, TransportError},
+    transport::{Address, Request},
 };
 
 /// Whether the nodes at `addresses` have gone on with a shard that this node's `own` map has outdated. `newest` is the
@@ -76,20 +75,15 @@ async fn examine(
         epoch: Epoch::FIRST,
         body: encode(&BootstrapRequest::Identify),
     };
-    let BootstrapResponse::Identity(node) = decode(&call(peers, &to, identify).await.ok()?)? else {
+    let BootstrapResponse::Identity(node) = decode(&ask_at(peers, &to, identify).await?)? else {
         return None;
     };
     to.node = node;
-    let ask = |request: PeerRequest| call(peers, &to, request.to_request());
-    let theirs = ClusterMap::decode(&ask(PeerRequest::ClusterMap).await.ok()?).ok()?;
+    let ask = |request: PeerRequest| ask_at(peers, &to, request.to_request());
+    let theirs = ClusterMap::decode(&ask(PeerRequest::ClusterMap).await?).ok()?;
     if own.history().has_diverged_from(&theirs.history()) {
         return None;
     }
-    let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await.ok()?)?;
+    let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await?)?;
     Some((node, replicas))
-}
-
-async fn call(peers: &Peers, to: &Address, request: Request) -> Result<Bytes, TransportError> {
-    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-    peers.call_at(to, request, deadline).await
 }

@@ -4,10 +4,13 @@
 //! If the slot holds a replica of an earlier epoch, the last chunk of the snapshot does. A separate task does the work,
 //! because the handler of the message may be dropped halfway, and a slot must not keep a replica that has stopped.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
 use trandb_engine::ShardId;
 
 use super::{
@@ -26,6 +29,9 @@ use crate::{
     node::lifecycle::Lifecycle,
     transport::{Refusal, Request},
 };
+
+/// The time for which a message waits for a checkpoint. Its sender then tries again.
+const CHECKPOINT_WAIT: Duration = Duration::from_millis(50);
 
 /// A message that waits for the creation of its replica.
 pub(crate) struct CreationRequest {
@@ -71,6 +77,9 @@ pub(crate) async fn deliver<S: StateMachine>(
         node: groups.node,
         created,
     };
+    if groups.map(|map| map.has_disowned(from)) && votes_without(slot, epoch, from) {
+        return Err(Refusal::UnknownGroup);
+    }
     let create = async |source| {
         let (done, result) = oneshot::channel();
         let creation = CreationRequest {
@@ -95,6 +104,8 @@ pub(crate) async fn deliver<S: StateMachine>(
             Lookup::New if has_another_leader(slot, from) => return Err(Refusal::Busy),
             Lookup::New => create(Source::Empty).await?,
             Lookup::SuccessorOf(outdated) => {
+                let kept = timeout(CHECKPOINT_WAIT, groups.keep_checkpoint(&outdated));
+                Box::pin(kept).await.map_err(|_| Refusal::Busy)?;
                 match Box::pin(outdated.handle_for_successor(&request)).await? {
                     Succession::Pending(response) => return Ok(response),
                     Succession::Ready(response) => {
@@ -105,6 +116,17 @@ pub(crate) async fn deliver<S: StateMachine>(
             }
         }
     }
+}
+
+/// Whether the slot's replica is a voter in `epoch`, and knows `node` as none. A former member that starts from an old
+/// copy of its disk may still count itself as a voter.
+fn votes_without<S: StateMachine>(slot: &ReplicaSlot<S>, epoch: Epoch, node: NodeId) -> bool {
+    slot.replica().is_some_and(|replica| {
+        let voters: Vec<_> = replica.voters().into_iter().flatten().collect();
+        replica.epoch() == epoch
+            && voters.contains(&replica.id())
+            && voters.iter().all(|it| it.node != node)
+    })
 }
 
 /// Whether the slot's replica has an active leader other than `from`. It must then not be replaced: a node that starts

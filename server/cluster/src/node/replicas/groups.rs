@@ -12,10 +12,15 @@ use tokio::{sync::watch, time::Instant};
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_engine::ShardId;
 
-use super::{known_layout::KnownLayout, replica::Replica, slot::ReplicaSlot};
+use super::{
+    checkpoints::{Checkpoints, LogEnd},
+    known_layout::KnownLayout,
+    replica::Replica,
+    slot::ReplicaSlot,
+};
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
-    group::{Group as _, ProposeError, RaftGroup, Restart},
+    group::{Group as _, ProposeError, RaftGroup, Restart, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     node::{
@@ -44,6 +49,7 @@ pub(crate) struct Groups {
     pub(crate) requested_restart: watch::Sender<Option<Restart>>,
     pub(crate) layout: Arc<KnownLayout>,
     pub(crate) quarantine: Arc<Quarantine>,
+    checkpoints: Checkpoints,
     /// A slot for each shard that the cluster may come to have.
     shards: Box<[ReplicaSlot<Replica>]>,
     /// The number of slots in use: those of the map's groups, and those that the disk had.
@@ -80,6 +86,7 @@ impl Groups {
             requested_restart: watch::Sender::default(),
             layout,
             quarantine,
+            checkpoints: Checkpoints::default(),
             slot_count,
             members_group: ReplicaSlot::with(members_group),
             shards: shards.into(),
@@ -131,6 +138,15 @@ impl Groups {
     /// All shard replicas of this node, outdated ones included.
     pub(crate) fn replicas(&self) -> impl Iterator<Item = RaftGroup<Replica>> {
         self.slots().iter().filter_map(ReplicaSlot::replica)
+    }
+
+    /// Waits until a [checkpoint](super::checkpoints) has a replica that a recovery has outdated.
+    pub(crate) async fn keep_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) {
+        let all = || {
+            let shards = self.replicas().filter_map(|it| LogEnd::of(&it));
+            shards.chain(LogEnd::of(&self.members_group())).collect()
+        };
+        self.checkpoints.keep(outdated, all).await;
     }
 
     /// Reads the newest cluster map that this node has.
@@ -244,7 +260,7 @@ impl Groups {
     /// Whether this node is evicted, and not even departing. A recovery may then never have asked it, so its outdated
     /// replicas may be newer than the recovered ones. The node deletes none of them, and exits with them.
     pub(crate) fn is_disowned(&self) -> bool {
-        self.eviction().is_some() && self.map(|map| map.info(self.node).is_none())
+        self.map(|map| map.has_disowned(self.node))
     }
 
     /// Proposes a change of the cluster map. Fails unless this node leads the members group.

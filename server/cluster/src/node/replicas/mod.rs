@@ -3,6 +3,7 @@
 //! [`groups`] has them all.
 
 pub(super) mod catch_up;
+mod checkpoints;
 pub(super) mod consistency;
 pub(super) mod creation;
 pub(super) mod factory;

@@ -91,6 +91,9 @@ impl ReplicaRetirement {
         {
             return;
         }
+        if removed > Some(replica.epoch()) {
+            self.groups.keep_checkpoint(replica).await;
+        }
         let fence = slot.fence().await;
         let is_same = slot.replica().is_some_and(|now| now.id() == id);
         if is_same && slot.epoch() == replica.epoch() && !self.groups.should_hold(shard) {

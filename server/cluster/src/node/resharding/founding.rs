@@ -101,6 +101,9 @@ impl Resharder {
             return;
         };
         if slot.is_unused_in(epoch) {
+            if let Some(outdated) = slot.replica() {
+                self.groups.keep_checkpoint(&outdated).await;
+            }
             let fence = slot.fence().await;
             if slot.is_unused_in(epoch) && !self.admin.local_shards.lifecycle.is_stopping() {
                 if let Some(outdated) = slot.replica() {

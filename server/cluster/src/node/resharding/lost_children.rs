@@ -55,6 +55,9 @@ impl Resharder {
     /// Deletes all traces of the child, so that a later split can found it again. Returns `false` if the map has
     /// founded the child meanwhile.
     async fn reset_slot(&self, child: ShardId, slot: &ReplicaSlot<Replica>) -> bool {
+        if let Some(outdated) = slot.replica() {
+            self.groups.keep_checkpoint(&outdated).await;
+        }
         let fence = slot.fence().await;
         if self.groups.map(|map| map.is_founded(child)) {
             return false;

@@ -1,0 +1,192 @@
+//! Checkpoints: copies of a data directory that is in use. Each is a data directory of its own.
+
+use std::{io, sync::Arc};
+
+use super::{
+    reader::segment_name,
+    shared::{Shared, lock},
+};
+use crate::{
+    StreamId,
+    data_dir::{CHECKPOINTS_FOLDER, FOLDERS, FORMAT_FILE, FORMAT_TEMPORARY},
+    disk::{Disk, DiskFile, SYNC_BYTES, is_gone},
+    snapshot::snapshot_name,
+};
+
+/// The files of a directory at one moment. The journal goes on, but reuses no segment while this value exists.
+pub struct Checkpoint {
+    shared: Arc<Shared>,
+    parts: Vec<Part>,
+}
+
+/// The beginning of a file.
+struct Part {
+    /// The name of its copy.
+    name: String,
+    /// Set for a file that may be replaced meanwhile.
+    opened: Option<Box<dyn DiskFile>>,
+    bytes: u64,
+}
+
+impl Checkpoint {
+    pub(super) fn begin(shared: &Arc<Shared>) -> io::Result<Self> {
+        if !shared
+            .sync_through(shared.end())
+            .map_err(io::Error::other)?
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        lock(&shared.segments).readers += 1;
+        let mut checkpoint = Self {
+            shared: Arc::clone(shared),
+            parts: Vec::new(),
+        };
+        let (disk, parts) = (shared.disk(), &mut checkpoint.parts);
+        parts.push(Part::whole(
+            FORMAT_TEMPORARY.to_owned(),
+            disk.open(FORMAT_FILE)?,
+        )?);
+
+        // No snapshot can get ahead of the log while the log is locked.
+        let log = lock(&shared.log);
+        let (full, streams): (Vec<_>, Vec<_>) = {
+            let segments = lock(&shared.segments);
+            let needed = segments
+                .full
+                .iter()
+                .filter(|it| it.end > segments.log_start);
+            (
+                needed.map(|it| it.number).collect(),
+                segments.snapshots.keys().copied().collect(),
+            )
+        };
+        for stream in streams {
+            parts.extend(open_snapshot(shared, stream)?);
+        }
+        parts.push(Part::of_segment(log.segment.name(), log.offset as u64));
+        drop(log);
+
+        for name in full.into_iter().map(segment_name) {
+            let bytes = disk.open(&name)?.size()?;
+            parts.push(Part::of_segment(name, bytes));
+        }
+        Ok(checkpoint)
+    }
+
+    /// Copies the files into `checkpoints/<number>`, and returns the path of that folder. Blocks for the disk.
+    ///
+    /// # Errors
+    ///
+    /// The disk fails, or the copy would take more than half of its free space.
+    pub fn write(self) -> io::Result<String> {
+        let disk = self.shared.disk();
+        let folder = next_folder(disk)?;
+        clear(disk, &folder)?;
+        if 2 * self.parts.iter().map(|part| part.bytes).sum::<u64>() > disk.free_bytes()? {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if let Err(error) = self
+            .parts
+            .iter()
+            .try_for_each(|part| part.copy(disk, &folder))
+        {
+            // Otherwise the next checkpoint deletes the files.
+            let _ = clear(disk, &folder);
+            return Err(error);
+        }
+        for inner in FOLDERS {
+            disk.sync_dir(&format!("{folder}/{inner}"))?;
+        }
+        // Without this file no server opens the folder.
+        disk.rename(
+            &format!("{folder}/{FORMAT_TEMPORARY}"),
+            &format!("{folder}/{FORMAT_FILE}"),
+        )?;
+        for outer in [folder.as_str(), CHECKPOINTS_FOLDER, ""] {
+            disk.sync_dir(outer)?;
+        }
+        Ok(disk.path(&folder))
+    }
+}
+
+impl Drop for Checkpoint {
+    fn drop(&mut self) {
+        lock(&self.shared.segments).readers -= 1;
+    }
+}
+
+impl Part {
+    fn whole(name: String, file: Box<dyn DiskFile>) -> io::Result<Self> {
+        Ok(Self {
+            name,
+            bytes: file.size()?,
+            opened: Some(file),
+        })
+    }
+
+    fn of_segment(name: String, bytes: u64) -> Self {
+        Self {
+            name,
+            opened: None,
+            bytes,
+        }
+    }
+
+    fn copy(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
+        let source = match &self.opened {
+            Some(file) => file,
+            None => &disk.open(&self.name)?,
+        };
+        let target = disk.create(&format!("{folder}/{}", self.name))?;
+        let bytes = usize::try_from(self.bytes).map_err(io::Error::other)?;
+        // A segment keeps its size, and has zeros after its last frame.
+        target.write_at(source.size()?.saturating_sub(1), &[0])?;
+        let mut buffer = vec![0; SYNC_BYTES.min(bytes)];
+        for offset in (0..bytes).step_by(SYNC_BYTES) {
+            buffer.truncate(bytes - offset);
+            let read = source.read_at(offset as u64, &mut buffer)?;
+            target.write_at(offset as u64, &buffer[..read])?;
+            target.sync_data()?;
+        }
+        Ok(())
+    }
+}
+
+/// Opens the latest snapshot of a stream. Returns `None` if the stream has ended.
+fn open_snapshot(shared: &Shared, stream: StreamId) -> io::Result<Option<Part>> {
+    let latest = || Some(lock(&shared.segments).snapshots.get(&stream)?.0);
+    while let Some(position) = latest() {
+        let name = snapshot_name(stream, position);
+        match shared.disk().open(&name) {
+            Err(error) if is_gone(&error) && latest() != Some(position) => {}
+            file => return Part::whole(name, file?).map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// The first folder without a complete checkpoint.
+fn next_folder(disk: &dyn Disk) -> io::Result<String> {
+    let mut number = 1;
+    loop {
+        let folder = format!("{CHECKPOINTS_FOLDER}/{number}");
+        match disk.identity(&format!("{folder}/{FORMAT_FILE}")) {
+            Ok(_) => number += 1,
+            Err(error) if is_gone(&error) => return Ok(folder),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Creates the folders of a checkpoint, and deletes the files of an unfinished one.
+fn clear(disk: &dyn Disk, folder: &str) -> io::Result<()> {
+    disk.create_dir(CHECKPOINTS_FOLDER)?;
+    disk.create_dir(folder)?;
+    for inner in FOLDERS.map(|inner| format!("{folder}/{inner}")) {
+        disk.create_dir(&inner)?;
+        for name in disk.list(&inner)? {
+            disk.remove(&format!("{inner}/{name}"))?;
+        }
+    }
+    Ok(())
+}
