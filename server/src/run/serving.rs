@@ -41,14 +41,11 @@ pub(super) async fn serve_database<S: Shards>(
     );
     let shards = database.shards().count();
     let memory_ceiling = database.shards().ceiling().bytes();
-    let app = App::with_layers(
-        database,
-        Settings {
-            limits: api_limits,
-            body_timeout: config.body_timeout,
-        },
-        layers.clone(),
-    );
+    let settings = Settings {
+        limits: api_limits,
+        body_timeout: config.body_timeout,
+    };
+    let app = App::with_layers(database, settings, layers.clone());
 
     let mut tasks = JoinSet::new();
     let follower = start_backups(config, &app, &mut tasks)?;
