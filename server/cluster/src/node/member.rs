@@ -117,7 +117,6 @@ impl MemberBuilder {
                 .map(|disk| stored.stores(disk.journal()))
                 .unwrap_or_default(),
         });
-        let stored_epoch = stored.logged_map().map(|map| map.cluster_epoch());
         let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
         if let Some(map) = &self.newest_map
             && let Err(reason) = accept_map(&groups, map.clone())
@@ -141,9 +140,6 @@ impl MemberBuilder {
                     .read_with(|replica| replica.shard().change_log_end())
                     .unwrap_or_default(),
             );
-        }
-        if stored_epoch.is_some_and(|stored| stored < groups.map(ClusterMap::cluster_epoch)) {
-            groups.keep_checkpoint(&groups.members_group()).await;
         }
         if groups.awaits_upgrade() && has_restarted {
             tracing::warn!(

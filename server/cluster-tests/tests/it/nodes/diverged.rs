@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trandb_cluster::node::ExitReason;
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
-use trandb_storage::Fsync;
+use trandb_storage::{Fsync, disk::Disk as _};
 
 use super::cluster::{Cluster, SHARD, name, value, within};
 
@@ -356,4 +356,29 @@ async fn old_copies_of_former_members_change_nothing() {
         sleep(Duration::from_secs(5)).await;
         assert_eq!(cluster.read(FIRST, "k").await.value, value("first"));
     }
+}
+
+/// Only the shard is recovered, so its dead nodes learn of that from the log of the members group.
+#[tokio::test(start_paused = true)]
+async fn recovery_of_a_shard_alone_leaves_checkpoints() {
+    let mut cluster = Cluster::new(5).on_disks(Fsync::EverySecond).run().await;
+    let holders: Vec<_> = (0..5)
+        .filter(|at| cluster.node(*at).should_hold(SHARD))
+        .collect();
+    let (survivor, dead) = (holders[0], &holders[1..]);
+    cluster.write(survivor, "k", "common").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(dead);
+    sleep(Duration::from_secs(3)).await;
+    cluster.recover(survivor, dead).await.expect("recovered");
+    cluster.network.isolate(dead);
+    for at in dead {
+        cluster.join(*at).await;
+    }
+    cluster.network.heal();
+    let has_checkpoint = |at: &usize| cluster.disk(*at).open("checkpoints/1/FORMAT").is_ok();
+    within(30, "both keep a checkpoint", || {
+        dead.iter().all(has_checkpoint)
+    })
+    .await;
 }

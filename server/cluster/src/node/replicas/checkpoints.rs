@@ -68,9 +68,8 @@ impl Checkpoints {
             Stage::Ended
         };
         let mut changes = self.0.subscribe();
+        let is_covered = |latest: &Latest| latest.replicas.contains(&end);
         loop {
-            // Abstaining replicas recover by themselves after each power cut, from the most complete of them all.
-            let is_covered = |latest: &Latest| latest.replicas.contains(&end) || replica.abstains();
             let must_begin = self.0.send_if_modified(|latest| {
                 let must_begin = latest.stage == Stage::Ended && !is_covered(latest);
                 if must_begin {
@@ -108,7 +107,7 @@ async fn write(journal: Arc<Journal>, latest: watch::Sender<Latest>) {
         ),
         // The recovered shards may have only one copy, so their rebuilding comes first.
         Err(error) => {
-            tracing::error!(%error, "cannot keep a checkpoint of the data that a recovery replaces")
+            tracing::error!(%error, "cannot keep a checkpoint of the data that a recovery replaces");
         }
     }
     latest.send_modify(|it| it.stage = Stage::Ended);
