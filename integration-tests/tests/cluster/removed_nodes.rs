@@ -76,7 +76,8 @@ async fn removed_nodes_end_when_they_start_again() {
     cluster.start_node(2);
     for number in [1, 2] {
         let (status, log) = cluster.wait_for_exit(number).await;
-        assert!(status.success() && log.contains("was removed"), "{log}");
+        assert!(status.success(), "{log}");
+        assert!(log.contains("removed from the cluster"), "{log}");
     }
     assert_eq!(put(&cluster, 0, "k", "newer").await, 200);
 }
