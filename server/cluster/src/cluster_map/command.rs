@@ -10,7 +10,7 @@ use trandb_common::Partitioning;
 use trandb_database::protocol::{ProtocolVersion, VersionRange};
 use trandb_engine::ShardId;
 
-use super::{IncarnationId, NodeInfo};
+use super::{IncarnationId, NodeInfo, SurvivorLog};
 use crate::ids::{Epoch, NodeId};
 
 /// A change of the map.
@@ -92,6 +92,8 @@ pub enum MapCommand {
     Unsettle,
     /// Records an operator's recovery that has restarted no group. It raises the cluster's epoch like any other.
     RaiseEpoch,
+    /// Like [`Recover`](Self::Recover), with the log of the survivor.
+    RecoverFrom(ShardId, NodeId, SurvivorLog),
 }
 
 /// A request for a node id.

@@ -3,11 +3,12 @@
 //! The fields of protocol version 12 have fixed places. A list of [tagged fields](Field) follows them, unless it is
 //! empty. So a map that uses nothing later has the bytes that the previous release expects.
 
-use std::num::NonZeroU8;
+use std::{collections::BTreeMap, num::NonZeroU8};
 
 use serde::{Deserialize, Serialize};
+use trandb_engine::ShardId;
 
-use super::ClusterMap;
+use super::{ClusterMap, SurvivorLog};
 use crate::timeline::Timelines;
 
 /// Stands in place of the number of replicas, which is never 0. All fields of version 12 then follow.
@@ -17,6 +18,7 @@ const ALL_FIELDS: u8 = 0;
 #[derive(Serialize, Deserialize)]
 enum Field {
     Timelines(Timelines),
+    SurvivorLogs(BTreeMap<ShardId, SurvivorLog>),
 }
 
 impl ClusterMap {
@@ -40,7 +42,12 @@ impl ClusterMap {
 
     fn fields_in_use(&self) -> Vec<Field> {
         let timelines = (!self.timelines.is_empty()).then(|| self.timelines.clone());
-        timelines.map(Field::Timelines).into_iter().collect()
+        let logs = (!self.survivor_logs.is_empty()).then(|| self.survivor_logs.clone());
+        let fields = [
+            timelines.map(Field::Timelines),
+            logs.map(Field::SurvivorLogs),
+        ];
+        fields.into_iter().flatten().collect()
     }
 
     /// Decodes the result of [`encode`](Self::encode), or a map that an earlier release has written.
@@ -71,6 +78,7 @@ impl ClusterMap {
         for field in postcard::from_bytes::<Vec<Field>>(rest)? {
             match field {
                 Field::Timelines(timelines) => self.timelines = timelines,
+                Field::SurvivorLogs(logs) => self.survivor_logs = logs,
             }
         }
         Ok(())

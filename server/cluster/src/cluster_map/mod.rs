@@ -72,6 +72,7 @@ mod epochs;
 mod partitions;
 mod placement;
 mod resharding;
+mod survivor_logs;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -80,6 +81,7 @@ pub use cluster_config::ClusterConfig;
 pub use command::{MapCommand, MapReply, Registration};
 use placement::PlacementNode;
 use resharding::Resharding;
+pub use survivor_logs::SurvivorLog;
 
 /// The number of node ids that a recovery of the members group skips. The lost majority may have
 /// assigned some of them, and no two processes may share one.
@@ -190,6 +192,8 @@ pub struct ClusterMap {
     leader_zone: String,
     #[serde(skip)]
     timelines: Timelines,
+    #[serde(skip)]
+    survivor_logs: BTreeMap<ShardId, SurvivorLog>,
 }
 
 impl ClusterMap {
@@ -228,6 +232,7 @@ impl ClusterMap {
             partitioning: Partitioning::NONE,
             leader_zone: String::new(),
             timelines: Timelines::default(),
+            survivor_logs: BTreeMap::new(),
         };
         map.place_groups();
         map
@@ -649,6 +654,9 @@ impl StateMachine for ClusterMap {
                 epoch,
                 survivor,
             } => self.recover(*shard, *epoch, *survivor),
+            MapCommand::RecoverFrom(shard, survivor, log) => {
+                self.recover_from(*shard, *survivor, *log)
+            }
         }
     }
 
@@ -687,6 +695,7 @@ impl StateMachine for ClusterMap {
             | MapCommand::Unsettle
             | MapCommand::RaiseEpoch
             | MapCommand::RecordShards(_)
+            | MapCommand::RecoverFrom(..)
             | MapCommand::Recover { .. } => COMMAND_BYTES,
         }
     }

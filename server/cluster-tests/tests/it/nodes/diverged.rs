@@ -382,3 +382,26 @@ async fn recovery_of_a_shard_alone_leaves_checkpoints() {
     })
     .await;
 }
+
+/// The survivor of an automatic recovery has the longest log of all. Checkpoints would only fill the disks.
+#[tokio::test(start_paused = true)]
+async fn power_cuts_under_lazy_syncs_leave_no_checkpoint() {
+    let all = [FIRST, BYSTANDER, SECOND];
+    let mut cluster = Cluster::new(3).on_disks(Fsync::EverySecond).run().await;
+    let epoch = |cluster: &Cluster, at| cluster.node(at).replica(SHARD, |status, _| status.epoch);
+    for text in ["first", "second"] {
+        cluster.write(FIRST, "k", text).await;
+        sleep(Duration::from_secs(2)).await;
+        let before = epoch(&cluster, FIRST);
+        cluster.crash(&all);
+        cluster = cluster.run().await;
+        within(20, "all replicas are replaced", || {
+            all.iter().all(|at| epoch(&cluster, *at) > before)
+        })
+        .await;
+        assert_eq!(cluster.read(FIRST, "k").await.value, value(text));
+    }
+    for at in all {
+        assert!(cluster.disk(at).open("checkpoints/1/FORMAT").is_err());
+    }
+}

@@ -7,7 +7,7 @@ use super::{
     summaries::{collect_summaries, is_outdated, summaries_of_group},
 };
 use crate::{
-    cluster_map::{ClusterMap, MapCommand, MapReply},
+    cluster_map::{ClusterMap, MapCommand, MapReply, SurvivorLog},
     ids::GroupId,
     node::{
         Router, config::RecoveryMode, lifecycle::Lifecycle, names::group_list,
@@ -70,12 +70,14 @@ impl AutomaticRecovery {
             {
                 continue;
             }
-            let epoch = epoch.max(self.groups.map(|map| map.earliest_recovery_epoch(shard)));
-            let recover = MapCommand::Recover {
-                shard,
-                epoch,
-                survivor,
-            };
+            let recover = self.groups.map(|map| {
+                let log = SurvivorLog {
+                    epoch: summaries[&survivor].epoch,
+                    last: summaries[&survivor].last.unwrap_or_default(),
+                    continued_in: epoch.max(map.earliest_recovery_epoch(shard)),
+                };
+                map.recovery_command(shard, survivor, log)
+            });
             // After an error the next round tries again.
             if matches!(
                 self.groups.propose_map_change(recover).await,

@@ -62,7 +62,8 @@
 //!   of partial copies.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A survivor that starts never replaces the replicas of a running majority ([`overtaken`]).
-//! - A node that the recovered map lacks keeps its outdated replicas. Any other node first keeps a checkpoint of them.
+//! - A node that the recovered map lacks keeps its outdated replicas. Any other node first keeps a checkpoint of them,
+//!   unless the map [knows](crate::cluster_map::SurvivorLog) that the survivor had all their writes.
 //! - A node that the map lacks starts only if a group needs it ([`former_members`]).
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child

@@ -13,6 +13,7 @@ use trandb_database::task::run_blocking;
 use trandb_storage::Journal;
 
 use crate::{
+    cluster_map::ClusterMap,
     group::{LogPosition, RaftGroup, StateMachine},
     ids::{Epoch, GroupId},
 };
@@ -29,6 +30,14 @@ impl LogEnd {
             replica.epoch(),
             replica.last_position()?,
         ))
+    }
+
+    /// Whether a recovery has continued from a log with all committed writes of this one.
+    pub(crate) fn is_continued(self, map: &ClusterMap) -> bool {
+        let Self(group, epoch, last) = self;
+        group
+            .shard()
+            .is_some_and(|shard| map.has_continued(shard, epoch, last))
     }
 }
 

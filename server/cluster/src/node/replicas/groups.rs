@@ -140,8 +140,12 @@ impl Groups {
         self.slots().iter().filter_map(ReplicaSlot::replica)
     }
 
-    /// Waits until a [checkpoint](super::checkpoints) has a replica that a recovery has outdated.
+    /// Waits until a [checkpoint](super::checkpoints) has a replica that a recovery has outdated. Returns at once if the
+    /// survivor is known to have had all writes of that replica.
     pub(crate) async fn keep_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) {
+        if LogEnd::of(outdated).is_some_and(|end| self.map(|map| end.is_continued(map))) {
+            return;
+        }
         let all = || {
             let shards = self.replicas().filter_map(|it| LogEnd::of(&it));
             shards.chain(LogEnd::of(&self.members_group())).collect()

@@ -1,0 +1,101 @@
+//! The logs from which automatic recoveries have continued.
+//!
+//! A replica whose log ends no later than the survivor's has no committed write that the survivor lacks (Raft, section
+//! 5.4.1). Its node can therefore replace it without a checkpoint.
+
+use serde::{Deserialize, Serialize};
+use trandb_database::protocol::CLUSTER_EPOCHS;
+use trandb_engine::ShardId;
+
+use super::{ClusterMap, MapCommand, MapReply};
+use crate::{
+    group::LogPosition,
+    ids::{Epoch, NodeId},
+};
+
+/// The log of a survivor, when it was chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SurvivorLog {
+    /// The epoch of the log.
+    pub(crate) epoch: Epoch,
+    /// Its last entry.
+    pub(crate) last: LogPosition,
+    /// The epoch that continues it.
+    pub(crate) continued_in: Epoch,
+}
+
+impl ClusterMap {
+    /// Returns the command that continues `shard` from the `log` of `survivor`.
+    pub(crate) fn recovery_command(
+        &self,
+        shard: ShardId,
+        survivor: NodeId,
+        log: SurvivorLog,
+    ) -> MapCommand {
+        if self.protocol >= CLUSTER_EPOCHS {
+            return MapCommand::RecoverFrom(shard, survivor, log);
+        }
+        MapCommand::Recover {
+            shard,
+            epoch: log.continued_in,
+            survivor,
+        }
+    }
+
+    pub(super) fn recover_from(
+        &mut self,
+        shard: ShardId,
+        survivor: NodeId,
+        log: SurvivorLog,
+    ) -> MapReply {
+        let version = self.version;
+        let reply = self.recover(shard, log.continued_in, survivor);
+        if self.version > version {
+            self.survivor_logs.insert(shard, log);
+        }
+        reply
+    }
+
+    /// Whether `shard` is known to have all committed writes of a log that ends at `last` in `epoch`.
+    pub(crate) fn has_continued(&self, shard: ShardId, epoch: Epoch, last: LogPosition) -> bool {
+        self.survivor_logs.get(&shard).is_some_and(|log| {
+            log.continued_in == self.shard_epoch(shard) && log.epoch == epoch && last <= log.last
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{cluster_map::tests::initial_map, group::StateMachine as _};
+
+    #[test]
+    fn only_shorter_logs_of_the_same_epoch_are_continued_until_the_next_recovery() {
+        let (shard, survivor) = (ShardId(0), NodeId(1));
+        let at = |term, index| LogPosition { term, index };
+        let log = SurvivorLog {
+            epoch: Epoch(2),
+            last: at(3, 10),
+            continued_in: Epoch(3),
+        };
+        let mut map = initial_map();
+        let _ = map.apply(&MapCommand::RecoverFrom(shard, survivor, log));
+        let mut map = ClusterMap::decode(&map.encode()).unwrap();
+        for (epoch, last, expected) in [
+            (2, at(3, 10), true),
+            (2, at(2, 11), true),
+            (2, at(3, 11), false),
+            (2, at(4, 9), false),
+            (1, at(3, 10), false),
+        ] {
+            let found = map.has_continued(shard, Epoch(epoch), last);
+            assert_eq!(found, expected, "{last:?} in epoch {epoch}");
+        }
+        let _ = map.apply(&MapCommand::Recover {
+            shard,
+            epoch: Epoch(4),
+            survivor,
+        });
+        assert!(!map.has_continued(shard, Epoch(2), at(3, 10)));
+    }
+}
