@@ -1,7 +1,8 @@
 //! Benchmarks of TranDB: a load generator, servers to compare with, and performance goals.
 //!
 //! One load generator measures all servers, so that results differ only by the server. Every
-//! response is checked. `docs/reference/performance.md` describes the method, the commands and the results.
+//! response is checked. `docs/reference/performance.md` has the results, and `docs/internals/benchmarks.md` has the
+//! method and the thresholds.
 //!
 //! - [`workload`], [`protocol`] and [`load`] define, encode and send requests.
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.

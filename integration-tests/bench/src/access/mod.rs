@@ -61,6 +61,8 @@ enum Setup {
     ThreeNodes,
     /// Without TLS. The abusers connect to one node, and the measured clients to the other two.
     SeparateNodes,
+    /// Like `ThreeNodes`, with data directories on one disk.
+    NodesOnDisk,
 }
 
 struct Bench<'a> {
@@ -86,7 +88,12 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
             .measure_under(&abuse, Setup::OneServer)
             .context(abuse.name)?;
         if abuse.goal == FAIR_SHARE {
-            for setup in [Setup::OnDisk, Setup::ThreeNodes, Setup::SeparateNodes] {
+            for setup in [
+                Setup::OnDisk,
+                Setup::ThreeNodes,
+                Setup::SeparateNodes,
+                Setup::NodesOnDisk,
+            ] {
                 bench.measure_under(&abuse, setup).context(abuse.name)?;
             }
         }
@@ -189,6 +196,7 @@ impl Bench<'_> {
             Setup::OnDisk => format!("abuse of a disk: {}", abuse.name),
             Setup::ThreeNodes => format!("abuse of three nodes: {}", abuse.name),
             Setup::SeparateNodes => format!("abuse of another node: {}", abuse.name),
+            Setup::NodesOnDisk => format!("abuse of three nodes on disk: {}", abuse.name),
         };
         if settings.skips(&name) {
             return Ok(());
@@ -209,10 +217,14 @@ impl Bench<'_> {
             Setup::ThreeNodes | Setup::SeparateNodes => {
                 self.fill(Nodes::start(self.launcher, &flags)?.into_server()?, codec)?
             }
+            Setup::NodesOnDisk => {
+                let nodes = Nodes::start_on_disk(self.launcher, directory.path(), &flags)?;
+                self.fill(nodes.into_server()?, codec)?
+            }
         };
         let abused = match setup {
             Setup::SeparateNodes => vec![subject.server.take_first_address()],
-            Setup::OneServer | Setup::OnDisk | Setup::ThreeNodes => {
+            Setup::OneServer | Setup::OnDisk | Setup::ThreeNodes | Setup::NodesOnDisk => {
                 subject.server.addresses().to_vec()
             }
         };

@@ -52,7 +52,7 @@ impl Nodes {
     }
 
     /// Starts all nodes with data directories in `directory`, and waits until they are ready.
-    pub(super) fn start_on_disk(
+    pub(crate) fn start_on_disk(
         launcher: &ServerLauncher,
         directory: &Path,
         flags: &[&str],
