@@ -109,6 +109,11 @@ def test_each_port_has_one_address(values: dict[str, Any], addresses: list[str])
     assert [value for name, value in variables(**values) if name.endswith("_LISTEN")] == addresses
 
 
+@pytest.mark.parametrize(("value", "text"), [(1_500_000_000, "1500000000"), (0.5, "0.5"), (True, "true"), ("a", "a")])
+def test_variables_keep_their_text(value: Any, text: str) -> None:
+    assert dict(variables(env={"TRANDB_ANY": value}))["TRANDB_ANY"] == text
+
+
 def test_names_of_peers_are_checked_on_request() -> None:
     assert "TRANDB_PEER_TLS_NAME" not in dict(variables(**SECURE))
     assert dict(variables(**ALL_OPTIONS))["TRANDB_PEER_TLS_NAME"] == "peer.trandb.shop.internal"

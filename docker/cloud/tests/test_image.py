@@ -64,6 +64,10 @@ def test_only_the_sources_change_the_hash(clone: Path) -> None:
         "integration-tests/src/lib.rs",
         "justfile",
         "my.backup",
+        "server/.DS_Store",
+        "server/database/src/watch/filter_tests.rs",
+        "server/src/.lib.rs.swp",
+        "server/src/lib.rs~",
         "server/tests/main.rs",
     )
     second, commit = stage(clone)

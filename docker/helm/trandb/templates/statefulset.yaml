@@ -99,7 +99,8 @@ spec:
             {{- end }}
             {{- range $variable, $value := .Values.env }}
             - name: {{ quote $variable }}
-              value: {{ quote $value }}
+              {{- /* Helm would write a large number with an exponent. */}}
+              value: {{ kindIs "float64" $value | ternary (toJson $value) $value | quote }}
             {{- end }}
           ports:
             - {name: client, containerPort: 8080}
