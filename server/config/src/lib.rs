@@ -198,7 +198,7 @@ pub struct Config {
     #[arg(help_heading = headings::RESOURCES)]
     pub memory_ceiling: Option<ByteSize>,
 
-    /// Memory for the bodies of requests and responses in progress, at least 7MiB. Requests beyond the limit fail with
+    /// Memory for the bodies of requests and responses in flight, at least 7MiB. Requests beyond the limit fail with
     /// status 503 [default: an eighth of the memory limit, from 16MiB to 1GiB]
     #[arg(long, env = "TRANDB_IN_FLIGHT_LIMIT", value_name = "SIZE", value_parser = size)]
     #[arg(help_heading = headings::RESOURCES)]
