@@ -66,6 +66,7 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
     ]
   });
   running.add(child);
+  killWithThisProcess(child);
   const ended = new Promise((resolve)=>child.once("close", ()=>resolve()));
   const kill = async ()=>{
     child.kill("SIGKILL");
@@ -80,6 +81,25 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
     await kill();
     throw error;
   }
+}
+/** Lets a shell kill `child` if a signal ends this process, which closes the shell's input. */ function killWithThisProcess(child) {
+  if (child.pid === undefined) return;
+  const command = [
+    "-c",
+    'read -r line; kill -KILL "$0"',
+    String(child.pid)
+  ];
+  const shell = spawn("/bin/sh", command, {
+    env: {},
+    stdio: [
+      "pipe",
+      "ignore",
+      "ignore"
+    ]
+  });
+  // Some images have no shell.
+  shell.on("error", ()=>{});
+  child.once("exit", ()=>shell.kill("SIGKILL"));
 }
 /** Returns the program of the server's package, if that is installed. Only npm's scripts have it on the `PATH`. */ function findPackagedServer() {
   try {

@@ -69,6 +69,7 @@ export async function startTestServer(t?: TestContext | null, options: TestServe
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("TRANDB_")));
   const child = spawn(program, flags, { env, stdio: ["ignore", "ignore", "pipe"] });
   running.add(child);
+  killWithThisProcess(child);
   const ended = new Promise<void>((resolve) => child.once("close", () => resolve()));
   const kill = async () => {
     child.kill("SIGKILL");
@@ -83,6 +84,16 @@ export async function startTestServer(t?: TestContext | null, options: TestServe
     await kill();
     throw error;
   }
+}
+
+/** Lets a shell kill `child` if a signal ends this process, which closes the shell's input. */
+function killWithThisProcess(child: ChildProcess): void {
+  if (child.pid === undefined) return;
+  const command = ["-c", 'read -r line; kill -KILL "$0"', String(child.pid)];
+  const shell = spawn("/bin/sh", command, { env: {}, stdio: ["pipe", "ignore", "ignore"] });
+  // Some images have no shell.
+  shell.on("error", () => {});
+  child.once("exit", () => shell.kill("SIGKILL"));
 }
 
 /** Returns the program of the server's package, if that is installed. Only npm's scripts have it on the `PATH`. */

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { test } from "node:test";
 import { startTestServer } from "trandb/testing";
-import { PATIENT, start, temporaryFolder, textOf } from "./support.mjs";
+import { eventually, isReady, PATIENT, runModule, start, temporaryFolder, textOf } from "./support.mjs";
 
 test("a double loads keys, resets them, and ignores the developer's settings", async (t) => {
   const load = join(await temporaryFolder(t), "users.jsonl");
@@ -35,4 +35,15 @@ test("a fault that never happens fails the test", async () => {
 test("a failed start says what to do", async (t) => {
   await assert.rejects(startTestServer(t, { program: "no-such-server" }), /no-such-server.*TRANDB_SERVER/);
   await assert.rejects(startTestServer(t, { faults: "often" }), /has ended with the code 2:\n.*often/);
+});
+
+test("a double ends with its killed owner", async () => {
+  const code = `
+    import { startTestServer } from "trandb/testing";
+    console.log((await startTestServer()).url);
+    process.kill(process.pid, "SIGKILL");
+  `;
+  const { stdout } = await runModule(code).catch((error) => error);
+  assert.match(stdout, /^http:/);
+  await eventually(async () => !(await isReady(new URL(stdout).host)));
 });

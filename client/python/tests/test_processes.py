@@ -189,3 +189,15 @@ def test_only_the_parent_warns_of_a_dropped_transaction(server):
 def test_greenlets_block_no_signal(server):
     source = "db.lock('lock', ttl=1000); gevent.sleep(0); print(signal.pthread_sigmask(signal.SIG_BLOCK, []))"
     assert output(program(server, source, "import gevent.monkey, signal; gevent.monkey.patch_all()")) == "set()"
+
+
+def test_a_test_server_ends_with_its_killed_owner():
+    # The server inherits the pipe, which ends only when all its holders have ended.
+    source = """
+import functools, os, subprocess, trandb.testing
+subprocess.Popen = functools.partial(subprocess.Popen, pass_fds=[os.dup(1)])
+server = trandb.testing.TestServer()
+print("ready", flush=True)
+os.kill(os.getpid(), 9)
+"""
+    assert output(subprocess.Popen([sys.executable, "-c", source], stdout=subprocess.PIPE, text=True)) == "ready"

@@ -8,7 +8,8 @@ import tempfile
 import time
 import urllib.request
 from collections import deque
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
@@ -59,6 +60,7 @@ class TestServer:
                 )
             stack.callback(self._process.wait)
             stack.callback(self._process.kill)
+            stack.enter_context(_killed_with_this_process(self._process.pid))
             self.url = self._wait_until_ready()
             """The endpoint, such as `http://127.0.0.1:40123`."""
             self._stack = stack.pop_all()
@@ -126,6 +128,21 @@ class TestServer:
                         return f"{'https' if fields.get('tls') else 'http'}://{fields['address']}"
             time.sleep(0.01)
         raise RuntimeError(f"trandb-server did not become ready:\n{self.log()}")
+
+
+@contextmanager
+def _killed_with_this_process(pid: int) -> Iterator[None]:
+    """Lets a shell kill `pid` if a signal ends this process, which closes the shell's input."""
+    with ExitStack() as stack:
+        # Some images have no shell.
+        with suppress(FileNotFoundError):
+            command = ["/bin/sh", "-c", 'read -r line; kill -KILL "$0"', str(pid)]
+            shell = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+            )
+            stack.enter_context(shell)
+            stack.callback(shell.kill)
+        yield
 
 
 def _find(program: FilePath | None) -> str:
