@@ -2,8 +2,8 @@
 //!
 //! 1. The server is *contended* if an active share has less than nine tenths of the highest rate, while the CPU is
 //!    saturated or that share keeps waiting behind large requests.
-//! 2. Lasting contention begins a *round*, which ends after 30 s, after 2 s without contention, or when one active share
-//!    is left.
+//! 2. Lasting contention begins a *round*, which ends after 30 s, when one active share is left, or after 2 s in which
+//!    the server is not contended or no share reaches the limit.
 //! 3. A round first measures the *capacity*: the total rate without a limit.
 //! 4. Its limit then falls by a fifth in each contended interval, and otherwise lies a fifth above the highest rate.
 //! 5. The limit never falls below a max-min share of nine tenths of the capacity, given the shares'
@@ -76,6 +76,8 @@ struct Account {
     peer_rate: f64,
     /// The smoothed rates of the latest intervals.
     recent_rates: [f64; MEMORY_INTERVALS as usize],
+    /// The rate without a limit, as long as the limit has not changed it.
+    steady_rate: Option<f64>,
     /// The part of the time in which the share has unfinished requests, smoothed.
     waiting: f64,
     /// The intervals for which it still counts as active, and as a sender of large requests.
@@ -106,12 +108,27 @@ impl Account {
         self.waiting > NEARLY_ALL
     }
 
+    /// Measures the share's rate without a limit, and later compares it with the rate under the limit.
+    fn track_steady_rate(&mut self, round: &Round) {
+        if round.age == 0 {
+            self.steady_rate = Some(0.0);
+        } else if MEASURED.contains(&round.age) {
+            let part = self.latest.sum.rate / f64::from(MEASURED.end - MEASURED.start);
+            self.steady_rate = self.steady_rate.map(|rate| rate + part);
+        } else if !round.is_probing() {
+            let mean = self.recent_rates.iter().sum::<f64>() / f64::from(MEMORY_INTERVALS);
+            self.steady_rate
+                .take_if(|rate| (mean - *rate).abs() > STEP * *rate);
+        }
+    }
+
     /// Estimates the rate that the share wants. A share that recently had n % of the capacity wants n² %.
     ///
-    /// A starved share's rate says nothing about its demand. So a share wants any amount if it always waits. So does every
-    /// share while the limit is new, because requests may also wait unseen, in their sockets.
+    /// A starved share's rate says nothing about its demand. So a share wants any amount if it always waits, unless its
+    /// rate is the same with and without the limit. So does every share while the limit is new, because requests may also
+    /// wait unseen, in their sockets.
     fn demand(&self, round: &Round) -> f64 {
-        if self.always_waits() || round.age < MEASURED.end + MEMORY_INTERVALS {
+        if round.is_probing() || self.always_waits() && self.steady_rate.is_none() {
             return f64::INFINITY;
         }
         let peak = self.peak_rate();
@@ -135,6 +152,13 @@ struct Round {
     /// The total rate without a limit.
     capacity: f64,
     limit: Option<f64>,
+}
+
+impl Round {
+    /// Whether the limit is still too new to tell what the shares want.
+    fn is_probing(&self) -> bool {
+        self.age < MEASURED.end + MEMORY_INTERVALS
+    }
 }
 
 /// The state between two decisions.
@@ -193,15 +217,25 @@ impl Balancer {
             is_held_up && account.rate < NEARLY_ALL * busiest.rate
         });
         let mut round = round.unwrap_or_default();
-        remember(&mut round.contended_for, is_contended);
+        // A limit that nobody reaches stems from an outdated capacity.
+        let is_reached =
+            |limit| busiest.rate > NEARLY_ALL * limit || busiest.latest.sum.has_backlog;
+        remember(
+            &mut round.contended_for,
+            is_contended && round.limit.is_none_or(is_reached),
+        );
+        let highest_rate = busiest.rate;
+        for account in &mut self.accounts {
+            account.track_steady_rate(&round);
+        }
         if MEASURED.contains(&round.age) {
             let total: f64 = self.active().map(|it| it.latest.sum.rate).sum();
             round.capacity += total / f64::from(MEASURED.end - MEASURED.start);
         } else if round.age >= MEASURED.end {
             let limit = if is_contended {
-                (1.0 - STEP) * round.limit.unwrap_or(f64::INFINITY).min(busiest.rate)
+                (1.0 - STEP) * round.limit.unwrap_or(f64::INFINITY).min(highest_rate)
             } else {
-                (1.0 + STEP) * busiest.rate
+                (1.0 + STEP) * highest_rate
             };
             round.limit = Some(limit.max(self.floor(&round, limit, load)));
         }

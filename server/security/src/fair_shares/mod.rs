@@ -87,12 +87,17 @@ impl<'a> Controller<'a> {
         let shares = || self.shares.iter();
         let own: Vec<_> = shares().map(|share| share.take_usage(interval)).collect();
         let peers = self.exchange(&own, load);
-        let totals = shares().zip(own).map(|(share, own)| {
+        let total = |(share, own): (&Arc<Share>, Usage)| {
             let of_peers = peers.iter().filter_map(|it| it.tokens.get(share.name()));
             TotalUsage::new(own, of_peers.copied())
-        });
+        };
+        let totals: Vec<_> = shares().zip(own).map(total).collect();
         let highest_load = peers.iter().map(|peer| peer.load).fold(load, Ord::max);
-        self.balancer.decide(totals, highest_load);
+        // Long requests delay this step. It then makes up for the decisions that were due.
+        let due = interval.as_millis() / self.interval().as_millis();
+        for _ in 0..due.clamp(1, IDLE_INTERVAL.as_millis() / INTERVAL.as_millis()) {
+            self.balancer.decide(totals.iter().copied(), highest_load);
+        }
         for (share, pace) in shares().zip(self.balancer.paces()) {
             share.set_pace(pace);
         }

@@ -42,6 +42,21 @@ async fn only_lasting_saturation_sets_a_limit() {
     }
 }
 
+/// Long requests delay the controller's own timer.
+#[tokio::test(start_paused = true)]
+async fn limit_begins_after_the_same_time_if_the_steps_are_late() {
+    for lateness in [1, 3, 5] {
+        let shares = ["busy", "light"].map(|name| Arc::new(Share::new(name)));
+        let mut controller = Controller::new(shares.clone().into(), None, false);
+        for _ in 0..30 / lateness {
+            shares[0].charge(1_000, 0);
+            shares[1].charge(1, 0);
+            controller.step(lateness * INTERVAL, CpuLoad::Saturated);
+        }
+        assert!(shares[0].is_slowed(), "{lateness} intervals a step");
+    }
+}
+
 #[tokio::test]
 async fn weights_depend_on_the_kind_of_server() {
     let work = |cluster: Option<&dyn UsageExchange>, has_disk| {

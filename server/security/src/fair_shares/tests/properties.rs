@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use super::{
     super::balancer::max_min_level,
-    simulation::{Bottleneck, Load, UPLOAD, simulate},
+    simulation::{BATCH, Bottleneck, Load, UPLOAD, simulate},
 };
 
 fn for_each_seed(check: impl Fn(&mut Rng) -> Result<(), String>) {
@@ -26,8 +26,8 @@ fn for_each_seed(check: impl Fn(&mut Rng) -> Result<(), String>) {
 }
 
 /// Draws the connections of a token, to some of the first `nodes`.
-fn draw_load(rng: &mut Rng, nodes: usize, millis: u64, demand: f64) -> Load {
-    let count = match millis {
+fn draw_load(rng: &mut Rng, nodes: usize, size: u64, demand: f64) -> Load {
+    let count = match size {
         UPLOAD => 2 << rng.u32(0..4),
         _ if demand < 0.1 => 1 << rng.u32(0..3),
         _ => 1 << rng.u32(0..9),
@@ -37,7 +37,7 @@ fn draw_load(rng: &mut Rng, nodes: usize, millis: u64, demand: f64) -> Load {
     (0..count).for_each(|_| connections[(first + rng.usize(..used)) % nodes] += 1);
     Load {
         connections,
-        millis,
+        size,
         demand,
         overestimate: 1,
         pauses: false,
@@ -77,9 +77,9 @@ fn every_token_gets_half_of_its_max_min_share() {
     for_each_seed(|rng| {
         let (nodes, tokens) = (rng.usize(1..=3), rng.usize(2..=5));
         let mut draw = |_| {
-            let (millis, some) = (rng.u64(1..=2), 0.02 + rng.f64() / 2.0);
+            let (size, some) = (BATCH * rng.u64(1..=2), 0.02 + rng.f64() / 2.0);
             let demand = rng.choice([0.005, some, f64::INFINITY]).unwrap();
-            draw_load(rng, nodes, millis, demand)
+            draw_load(rng, nodes, size, demand)
         };
         let phases = [(); 3].map(|()| (0..tokens).map(&mut draw).collect());
         check_shares(Bottleneck::Cpu, &phases)
@@ -91,7 +91,7 @@ fn writer_and_uploads_get_half_of_their_shares_of_a_disk() {
     for_each_seed(|rng| {
         let nodes = rng.usize(1..=3);
         let phases = [(); 2].map(|()| {
-            let mut writer = draw_load(rng, nodes, 1, 0.0);
+            let mut writer = draw_load(rng, nodes, BATCH, 0.0);
             writer.demand = rng.choice([0.05, 0.3, f64::INFINITY]).unwrap();
             vec![draw_load(rng, nodes, UPLOAD, f64::INFINITY), writer]
         });
@@ -103,17 +103,21 @@ fn writer_and_uploads_get_half_of_their_shares_of_a_disk() {
 fn token_that_wants_little_costs_the_others_at_most_a_fifth() {
     for_each_seed(|rng| {
         let kinds = [
-            (Bottleneck::Cpu, 1),
-            (Bottleneck::SharedCpu, 1),
+            (Bottleneck::Cpu, BATCH),
+            (Bottleneck::SharedCpu, BATCH),
             (Bottleneck::Cpu, UPLOAD),
             (Bottleneck::Disk, UPLOAD),
         ];
-        let (bottleneck, millis) = rng.choice(kinds).unwrap();
+        let (bottleneck, size) = rng.choice(kinds).unwrap();
         let (nodes, busy) = (rng.usize(1..=3), rng.usize(1..=4));
         let phases = [(); 2].map(|()| {
             let little = 0.001 + rng.f64() * 0.019;
-            let mut loads = vec![draw_load(rng, nodes, 1, little)];
-            loads.extend((0..busy).map(|_| draw_load(rng, nodes, millis, f64::INFINITY)));
+            let mut loads = vec![draw_load(rng, nodes, BATCH, little)];
+            // Writes on a timer. Some of them always wait, although the token gets all that it wants.
+            if rng.bool() {
+                (loads[0].size, loads[0].connections) = (1, [256, 0, 0]);
+            }
+            loads.extend((0..busy).map(|_| draw_load(rng, nodes, size, f64::INFINITY)));
             loads
         });
         for (loads, got) in phases.iter().zip(simulate(bottleneck, &phases)) {
@@ -130,25 +134,28 @@ fn token_that_wants_little_costs_the_others_at_most_a_fifth() {
 fn victim_of_a_flood_keeps_two_fifths() {
     for_each_seed(|rng| {
         let kinds = [
-            (Bottleneck::Cpu, 1, 256),
-            (Bottleneck::SharedCpu, 1, 256),
-            (Bottleneck::UnseenQueue, 1, 256),
+            (Bottleneck::Cpu, BATCH, 256),
+            (Bottleneck::SharedCpu, BATCH, 256),
+            (Bottleneck::UnseenQueue, BATCH, 256),
             (Bottleneck::UnseenQueue, UPLOAD, 32),
             (Bottleneck::Disk, UPLOAD, 32),
         ];
-        let (bottleneck, millis, connections) = rng.choice(kinds).unwrap();
-        let mut victim = draw_load(rng, 3, 1, 0.0);
+        let (bottleneck, size, connections) = rng.choice(kinds).unwrap();
+        let mut victim = draw_load(rng, 3, BATCH, 0.0);
         victim.demand = f64::INFINITY;
         let flood = Load {
             connections: [0, connections, 0],
-            millis,
+            size,
             demand: f64::INFINITY,
             overestimate: 1 << rng.u32(0..3),
             pauses: false,
         };
         let mut phases = [(); 2].map(|()| vec![victim.clone(), flood.clone()]);
-        // Either token may come first.
-        phases[0][rng.usize(..2)].connections = [0; 3];
+        // Either token may come first. Or the flood begins with requests whose work is estimated far higher.
+        match rng.usize(..3) {
+            2 if size == BATCH => phases[0][1].overestimate *= 16,
+            token => phases[0][token % 2].connections = [0; 3],
+        }
         match simulate(bottleneck, &phases)[1][..] {
             [victim, flood] if victim >= 0.4 && flood >= 0.25 => Ok(()),
             ref got => Err(format!("{bottleneck:?}: {got:.3?} for {phases:.3?}")),
@@ -160,15 +167,15 @@ fn victim_of_a_flood_keeps_two_fifths() {
 fn victim_keeps_its_share_across_short_pauses() {
     let victim = Load {
         connections: [2, 0, 0],
-        millis: 1,
+        size: BATCH,
         demand: f64::INFINITY,
         overestimate: 1,
         pauses: false,
     };
-    for (connections, millis, overestimate) in [(256, 1, 1), (32, UPLOAD, 4)] {
+    for (connections, size, overestimate) in [(256, BATCH, 1), (32, UPLOAD, 4)] {
         let flood = Load {
             connections: [connections, 0, 0],
-            millis,
+            size,
             overestimate,
             ..victim
         };

@@ -13,14 +13,14 @@ use tokio::{
 
 use super::super::{weights::REQUEST_WORK, *};
 
-/// The work that takes one millisecond. One simulated request of this size stands for 16 small writes.
-const WORK_PER_MILLI: u64 = 16 * REQUEST_WORK;
+/// The small writes that take one millisecond. Most simulated requests have this size, which keeps their number low.
+pub(super) const BATCH: u64 = 16;
 
-/// The milliseconds that a value of 4 MiB takes.
-pub(super) const UPLOAD: u64 = 32;
+/// The size of a value of 4 MiB.
+pub(super) const UPLOAD: u64 = 32 * BATCH;
 
 /// The length of the queue from which uploads are refused, because the memory for bodies in flight is full.
-const FULL_QUEUE: Duration = Duration::from_millis(16 * UPLOAD);
+const FULL_QUEUE: Duration = time_of(16 * UPLOAD);
 
 /// The time until the client of a refused upload sends its next upload.
 const REFUSAL_TIME: Duration = Duration::from_millis(200);
@@ -28,6 +28,11 @@ const REFUSAL_TIME: Duration = Duration::from_millis(200);
 /// The time after a change of load that is not judged, and the time that is.
 const SETTLING_INTERVALS: u32 = 40;
 const JUDGED_INTERVALS: u32 = 100;
+
+/// The time that the server needs for requests of this total size.
+const fn time_of(size: u64) -> Duration {
+    Duration::from_nanos(size * 1_000_000 / BATCH)
+}
 
 /// The view that one node has of the reports of all nodes.
 pub(super) struct Exchange<'a>(pub(super) usize, pub(super) &'a Mutex<[UsageReport; 3]>);
@@ -61,8 +66,8 @@ pub(super) enum Bottleneck {
 pub(super) struct Load {
     /// The number of connections to each node.
     pub(super) connections: [u32; 3],
-    /// The time that the server needs for one request.
-    pub(super) millis: u64,
+    /// The true work of one request, in small writes.
+    pub(super) size: u64,
     /// The part of the capacity that the clients would use if they never had to wait.
     pub(super) demand: f64,
     /// The estimated work of a request, as a multiple of its true work.
@@ -80,8 +85,8 @@ async fn run_connection(
     served: Arc<AtomicU64>,
 ) {
     let (time, bytes) = (
-        Duration::from_millis(load.millis),
-        load.overestimate * load.millis * WORK_PER_MILLI - REQUEST_WORK,
+        time_of(load.size),
+        (load.overestimate * load.size - 1) * REQUEST_WORK,
     );
     let period = (time * load.connections.iter().sum()).div_f64(load.demand);
     let start = Instant::now();
@@ -95,7 +100,7 @@ async fn run_connection(
         if let Some(turn) = share.take_turn(Some(bytes)) {
             turn.wait().await;
         }
-        let (is_upload, is_seen) = (load.millis == UPLOAD, bottleneck != Bottleneck::UnseenQueue);
+        let (is_upload, is_seen) = (load.size == UPLOAD, bottleneck != Bottleneck::UnseenQueue);
         if is_upload && is_seen && *free_at.lock().unwrap() > Instant::now() + FULL_QUEUE {
             share.refund_body(bytes);
             sleep(REFUSAL_TIME.mul_f64(0.5 + rng.f64())).await;
@@ -108,7 +113,7 @@ async fn run_connection(
             *free_at
         };
         sleep_until(done).await;
-        served.fetch_add(load.millis, Relaxed);
+        served.fetch_add(load.size, Relaxed);
         next = (next + period.mul_f64(0.75 + rng.f64() / 2.0)).max(done - INTERVAL);
     }
 }
@@ -146,7 +151,7 @@ pub(super) async fn simulate(bottleneck: Bottleneck, phases: &[Vec<Load>]) -> Ve
             sleep(INTERVAL).await;
             let latest: Vec<_> = served
                 .iter()
-                .map(|it| Duration::from_millis(it.swap(0, Relaxed)))
+                .map(|it| time_of(it.swap(0, Relaxed)))
                 .collect();
             let is_full = latest.iter().sum::<Duration>() >= INTERVAL.mul_f64(0.85);
             let first = match bottleneck {
