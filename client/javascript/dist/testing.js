@@ -86,7 +86,7 @@ process.on("exit", ()=>running.forEach((child)=>child.kill("SIGKILL")));
   if (child.pid === undefined) return;
   const command = [
     "-c",
-    'read -r line; kill -KILL "$0"',
+    'trap "" HUP; read -r line; kill -KILL "$0"',
     String(child.pid)
   ];
   const shell = spawn("/bin/sh", command, {

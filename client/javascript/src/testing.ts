@@ -89,7 +89,7 @@ export async function startTestServer(t?: TestContext | null, options: TestServe
 /** Lets a shell kill `child` if a signal ends this process, which closes the shell's input. */
 function killWithThisProcess(child: ChildProcess): void {
   if (child.pid === undefined) return;
-  const command = ["-c", 'read -r line; kill -KILL "$0"', String(child.pid)];
+  const command = ["-c", 'trap "" HUP; read -r line; kill -KILL "$0"', String(child.pid)];
   const shell = spawn("/bin/sh", command, { env: {}, stdio: ["pipe", "ignore", "ignore"] });
   // Some images have no shell.
   shell.on("error", () => {});

@@ -8,8 +8,7 @@ import tempfile
 import time
 import urllib.request
 from collections import deque
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
@@ -60,7 +59,7 @@ class TestServer:
                 )
             stack.callback(self._process.wait)
             stack.callback(self._process.kill)
-            stack.enter_context(_killed_with_this_process(self._process.pid))
+            _kill_with_this_process(self._process.pid, stack)
             self.url = self._wait_until_ready()
             """The endpoint, such as `http://127.0.0.1:40123`."""
             self._stack = stack.pop_all()
@@ -130,19 +129,14 @@ class TestServer:
         raise RuntimeError(f"trandb-server did not become ready:\n{self.log()}")
 
 
-@contextmanager
-def _killed_with_this_process(pid: int) -> Iterator[None]:
-    """Lets a shell kill `pid` if a signal ends this process, which closes the shell's input."""
-    with ExitStack() as stack:
-        # Some images have no shell.
-        with suppress(FileNotFoundError):
-            command = ["/bin/sh", "-c", 'read -r line; kill -KILL "$0"', str(pid)]
-            shell = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-            )
-            stack.enter_context(shell)
-            stack.callback(shell.kill)
-        yield
+def _kill_with_this_process(pid: int, stack: ExitStack) -> None:
+    """Lets a shell kill `pid` if this process ends before `stack` is closed. The end closes the shell's input."""
+    command = ["/bin/sh", "-c", 'trap "" HUP; read -r line; kill -KILL "$0"', str(pid)]
+    # Some images have no shell.
+    with suppress(FileNotFoundError):
+        shell = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        stack.enter_context(shell)
+        stack.callback(shell.kill)
 
 
 def _find(program: FilePath | None) -> str:
