@@ -83,6 +83,10 @@ struct Account {
     /// The intervals for which it still counts as active, and as a sender of large requests.
     active_for: u32,
     blocks_for: u32,
+    /// The intervals for which a probe's finding holds that the share wants [little](LITTLE).
+    light_for: u32,
+    /// Whether such a finding held when the round began.
+    is_known_light: bool,
 }
 
 impl Account {
@@ -108,10 +112,11 @@ impl Account {
         self.waiting > NEARLY_ALL
     }
 
-    /// Measures the share's rate without a limit, and later compares it with the rate under the limit.
-    fn track_steady_rate(&mut self, round: &Round) {
+    /// Measures the share's rate without a limit, during the probe, and under the later limit.
+    fn follow(&mut self, round: &Round) {
+        self.light_for = self.light_for.saturating_sub(1);
         if round.age == 0 {
-            self.steady_rate = Some(0.0);
+            (self.steady_rate, self.is_known_light) = (Some(0.0), self.light_for > 0);
         } else if MEASURED.contains(&round.age) {
             let part = self.latest.sum.rate / f64::from(MEASURED.end - MEASURED.start);
             self.steady_rate = self.steady_rate.map(|rate| rate + part);
@@ -119,16 +124,20 @@ impl Account {
             let mean = self.recent_rates.iter().sum::<f64>() / f64::from(MEMORY_INTERVALS);
             self.steady_rate
                 .take_if(|rate| (mean - *rate).abs() > STEP * *rate);
+        } else if round.limit.is_some() && self.active_for > 0 && !self.is_known_light {
+            let is_light = self.peak_rate() < LITTLE * round.capacity;
+            self.light_for = if is_light { ROUND_INTERVALS / 2 } else { 0 };
         }
     }
 
     /// Estimates the rate that the share wants. A share that recently had n % of the capacity wants n² %.
     ///
     /// A starved share's rate says nothing about its demand. So a share wants any amount if it always waits, unless its
-    /// rate is the same with and without the limit. So does every share while the limit is new, because requests may also
-    /// wait unseen, in their sockets.
+    /// rate is the same with and without the limit. Requests may also wait unseen, in their sockets. So a new limit
+    /// *probes* the shares: each wants any amount, unless a recent probe has shown that it wants little.
     fn demand(&self, round: &Round) -> f64 {
-        if round.is_probing() || self.always_waits() && self.steady_rate.is_none() {
+        let is_probed = round.is_probing() && !self.is_known_light;
+        if is_probed || self.always_waits() && self.steady_rate.is_none() {
             return f64::INFINITY;
         }
         let peak = self.peak_rate();
@@ -226,7 +235,7 @@ impl Balancer {
         );
         let highest_rate = busiest.rate;
         for account in &mut self.accounts {
-            account.track_steady_rate(&round);
+            account.follow(&round);
         }
         if MEASURED.contains(&round.age) {
             let total: f64 = self.active().map(|it| it.latest.sum.rate).sum();

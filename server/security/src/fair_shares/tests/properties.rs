@@ -40,7 +40,7 @@ fn draw_load(rng: &mut Rng, nodes: usize, size: u64, demand: f64) -> Load {
         size,
         demand,
         overestimate: 1,
-        pauses: false,
+        pause_millis: 0,
     }
 }
 
@@ -116,6 +116,9 @@ fn token_that_wants_little_costs_the_others_at_most_a_fifth() {
             // Writes on a timer. Some of them always wait, although the token gets all that it wants.
             if rng.bool() {
                 (loads[0].size, loads[0].connections) = (1, [256, 0, 0]);
+            } else if size == BATCH {
+                // Each silence ends a round.
+                (loads[0].demand, loads[0].pause_millis) = (little / 4.0, 2_200);
             }
             loads.extend((0..busy).map(|_| draw_load(rng, nodes, size, f64::INFINITY)));
             loads
@@ -148,7 +151,7 @@ fn victim_of_a_flood_keeps_two_fifths() {
             size,
             demand: f64::INFINITY,
             overestimate: 1 << rng.u32(0..3),
-            pauses: false,
+            pause_millis: 0,
         };
         let mut phases = [(); 2].map(|()| vec![victim.clone(), flood.clone()]);
         // Either token may come first. Or the flood begins with requests whose work is estimated far higher.
@@ -170,7 +173,7 @@ fn victim_keeps_its_share_across_short_pauses() {
         size: BATCH,
         demand: f64::INFINITY,
         overestimate: 1,
-        pauses: false,
+        pause_millis: 0,
     };
     for (connections, size, overestimate) in [(256, BATCH, 1), (32, UPLOAD, 4)] {
         let flood = Load {
@@ -179,7 +182,15 @@ fn victim_keeps_its_share_across_short_pauses() {
             overestimate,
             ..victim
         };
-        let phases = [false, true].map(|pauses| vec![Load { pauses, ..victim }, flood.clone()]);
+        let phases = [0, 1_000].map(|pause_millis| {
+            vec![
+                Load {
+                    pause_millis,
+                    ..victim
+                },
+                flood.clone(),
+            ]
+        });
         let got = simulate(Bottleneck::UnseenQueue, &phases);
         assert!(got[1][0] >= 0.4 / 2.0, "{got:.3?} beside {connections}");
     }

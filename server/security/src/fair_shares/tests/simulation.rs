@@ -72,8 +72,8 @@ pub(super) struct Load {
     pub(super) demand: f64,
     /// The estimated work of a request, as a multiple of its true work.
     pub(super) overestimate: u64,
-    /// Whether the clients alternate between a second of requests and a second of silence.
-    pub(super) pauses: bool,
+    /// The clients alternate between requests and silence, each for this many milliseconds. 0 for no silence.
+    pub(super) pause_millis: u32,
 }
 
 async fn run_connection(
@@ -93,9 +93,12 @@ async fn run_connection(
     let mut next = start + period.mul_f64(rng.f64());
     loop {
         sleep_until(next).await;
-        let second = start.elapsed().as_secs();
-        if load.pauses && second % 2 == 1 {
-            sleep_until(start + Duration::from_secs(second + 1)).await;
+        let elapsed = u32::try_from(start.elapsed().as_millis()).unwrap();
+        if let Some(turn) = elapsed.checked_div(load.pause_millis)
+            && turn % 2 == 1
+        {
+            let end = (turn + 1) * load.pause_millis;
+            sleep_until(start + Duration::from_millis(end.into())).await;
         }
         if let Some(turn) = share.take_turn(Some(bytes)) {
             turn.wait().await;
