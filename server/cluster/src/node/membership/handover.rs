@@ -19,10 +19,18 @@ use crate::{
 /// Time between two checks whether another node leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Time for which a former leader still follows. Its last proposals then get their results, and the other nodes stop
+/// forwarding requests to it.
+const FOLLOW_AFTER_HANDOVER: Duration = Duration::from_millis(200);
+
 /// Announces that this node leaves, and hands over its leaderships.
 pub(crate) async fn leave(groups: &Groups, peers: &Peers, deadline: Instant) {
+    let has_led = groups.replicas().any(|replica| replica.is_leader());
     announce_leave(groups, peers, deadline).await;
-    let _ = timeout(HANDOVER_TIMEOUT, hand_over_leadership(groups)).await;
+    let handed_over = timeout(HANDOVER_TIMEOUT, hand_over_leadership(groups)).await;
+    if has_led && handed_over.is_ok() {
+        sleep(FOLLOW_AFTER_HANDOVER).await;
+    }
 }
 
 /// Writes to the cluster map that this node leaves, so that the others need not detect it. Does
