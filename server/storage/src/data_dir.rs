@@ -26,6 +26,9 @@ const FORMAT_PREFIX: &str = "trandb data ";
 pub(crate) const FOLDERS: [&str; 2] = ["log", "snapshots"];
 pub(crate) const CHECKPOINTS_FOLDER: &str = "checkpoints";
 
+/// The property that only a checkpoint has.
+const CHECKPOINT_PROPERTY: &str = "checkpoint";
+
 /// The usual size of the file `FORMAT`.
 const FORMAT_BYTES: u64 = 64;
 
@@ -156,6 +159,18 @@ impl DataDir {
     /// Returns a property of the directory, e.g. the id of its cluster.
     pub fn property(&self, name: &str) -> Option<String> {
         self.properties().get(name).cloned()
+    }
+
+    /// Whether this directory is a [`Checkpoint`](crate::Checkpoint) of another one.
+    pub fn is_checkpoint(&self) -> bool {
+        self.property(CHECKPOINT_PROPERTY).is_some()
+    }
+
+    /// The content of the file `FORMAT` in a checkpoint of this directory.
+    pub(crate) fn format_of_checkpoint(&self) -> String {
+        let mut properties = self.properties().clone();
+        properties.insert(CHECKPOINT_PROPERTY.to_owned(), "yes".to_owned());
+        format_text(&properties)
     }
 
     /// Stores a property durably. A name is one word, a value one line. Blocks for the disk.
@@ -328,13 +343,17 @@ fn read_format(disk: &dyn Disk) -> Result<BTreeMap<String, String>, OpenError> {
         .collect())
 }
 
-fn write_format(disk: &dyn Disk, properties: &BTreeMap<String, String>) -> io::Result<()> {
+fn format_text(properties: &BTreeMap<String, String>) -> String {
     let mut text = format!("{FORMAT_PREFIX}{FORMAT}\n");
     for (name, value) in properties {
         text.extend([name, " ", value, "\n"]);
     }
+    text
+}
+
+fn write_format(disk: &dyn Disk, properties: &BTreeMap<String, String>) -> io::Result<()> {
     let file = disk.create(FORMAT_TEMPORARY)?;
-    file.write_at(0, text.as_bytes())?;
+    file.write_at(0, format_text(properties).as_bytes())?;
     file.sync_data()?;
     disk.rename(FORMAT_TEMPORARY, FORMAT_FILE)?;
     disk.sync_dir("")

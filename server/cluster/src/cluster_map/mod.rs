@@ -700,6 +700,14 @@ impl StateMachine for ClusterMap {
         }
     }
 
+    /// A node that restarts must tell returning nodes of a recovery, even if the members group has no leader.
+    fn needs_stored_commit(command: &MapCommand) -> bool {
+        matches!(
+            command,
+            MapCommand::Recover { .. } | MapCommand::RecoverFrom(..) | MapCommand::RaiseEpoch
+        )
+    }
+
     fn begin_snapshot(&mut self) -> Option<Vec<u8>> {
         Some(self.encode())
     }

@@ -66,6 +66,12 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
         true
     }
 
+    /// Whether a replica stores the commit of the command before it applies it. The commit of any other command is
+    /// stored with the next entry, so after a restart the command may wait for a leader.
+    fn needs_stored_commit(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Whether no client waits for the command, so that it may wait for others to share its round.
     fn may_linger(_command: &Self::Command) -> bool {
         false

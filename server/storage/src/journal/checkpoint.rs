@@ -16,6 +16,8 @@ use crate::{
 /// The files of a directory at one moment. The journal goes on, but reuses no segment while this value exists.
 pub struct Checkpoint {
     shared: Arc<Shared>,
+    /// The content of its file `FORMAT`.
+    format: String,
     parts: Vec<Part>,
 }
 
@@ -39,13 +41,10 @@ impl Checkpoint {
         lock(&shared.segments).readers += 1;
         let mut checkpoint = Self {
             shared: Arc::clone(shared),
+            format: shared.directory.format_of_checkpoint(),
             parts: Vec::new(),
         };
         let (disk, parts) = (shared.disk(), &mut checkpoint.parts);
-        parts.push(Part::whole(
-            FORMAT_TEMPORARY.to_owned(),
-            disk.open(FORMAT_FILE)?,
-        )?);
 
         // No snapshot can get ahead of the log while the log is locked.
         let log = lock(&shared.log);
@@ -98,6 +97,9 @@ impl Checkpoint {
             disk.sync_dir(&format!("{folder}/{inner}"))?;
         }
         // Without this file no server opens the folder.
+        let format = disk.create(&format!("{folder}/{FORMAT_TEMPORARY}"))?;
+        format.write_at(0, self.format.as_bytes())?;
+        format.sync_data()?;
         disk.rename(
             &format!("{folder}/{FORMAT_TEMPORARY}"),
             &format!("{folder}/{FORMAT_FILE}"),

@@ -258,15 +258,7 @@ async fn checkpoint_keeps_the_writes_of_nodes_that_were_declared_dead() {
         .await;
         assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
 
-        // The steps of the manual.
-        let (kept, checkpoint) = (
-            cluster.copy(SECOND),
-            cluster.disk(SECOND).duplicate_folder("checkpoints/1"),
-        );
-        let machine = &mut cluster.machines[kept];
-        "kept:8081".clone_into(&mut machine.config.info.peer_addr);
-        (machine.disk, machine.config.seeds) = (Some(checkpoint), vec!["kept:8081".to_owned()]);
-        cluster.join(kept).await;
+        let kept = start_checkpoint(&mut cluster, SECOND).await;
         cluster
             .recover(kept, &[FIRST, BYSTANDER])
             .await
@@ -361,16 +353,8 @@ async fn old_copies_of_former_members_change_nothing() {
 /// Only the shard is recovered, so its dead nodes learn of that from the log of the members group.
 #[tokio::test(start_paused = true)]
 async fn recovery_of_a_shard_alone_leaves_checkpoints() {
-    let mut cluster = Cluster::new(5).on_disks(Fsync::EverySecond).run().await;
-    let holders: Vec<_> = (0..5)
-        .filter(|at| cluster.node(*at).should_hold(SHARD))
-        .collect();
-    let (survivor, dead) = (holders[0], &holders[1..]);
-    cluster.write(survivor, "k", "common").await;
-    sleep(Duration::from_secs(2)).await;
-    cluster.crash(dead);
-    sleep(Duration::from_secs(3)).await;
-    cluster.recover(survivor, dead).await.expect("recovered");
+    let (mut cluster, _, dead) = recover_a_shard_alone(Fsync::EverySecond).await;
+    let dead = &dead;
     cluster.network.isolate(dead);
     for at in dead {
         cluster.join(*at).await;
@@ -404,4 +388,72 @@ async fn power_cuts_under_lazy_syncs_leave_no_checkpoint() {
     for at in all {
         assert!(cluster.disk(at).open("checkpoints/1/FORMAT").is_err());
     }
+}
+
+/// The commit of the recovery is the last change of the members group, which has no leader after the power cut.
+#[tokio::test(start_paused = true)]
+async fn survivor_tells_of_its_recovery_right_after_a_power_cut() {
+    let (mut cluster, survivor, dead) = recover_a_shard_alone(Fsync::Always).await;
+    let recovered = cluster.node(survivor).stored_epoch(SHARD);
+    let running: Vec<_> = (0..5).filter(|at| !dead.contains(at)).collect();
+    cluster.crash(&running);
+    cluster.join(survivor).await;
+    assert_eq!(cluster.node(survivor).stored_epoch(SHARD), recovered);
+    for at in &dead {
+        cluster.join(*at).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    for at in dead {
+        let read = cluster.try_read(at, "k", 5).await;
+        assert!(!read.is_ok_and(|read| read.is_some_and(|it| it.value == value("common"))));
+    }
+}
+
+/// The checkpoint's log ends with the address of a node that has joined lately.
+#[tokio::test(start_paused = true)]
+async fn server_from_a_checkpoint_leaves_the_running_cluster_alone() {
+    let (mut cluster, survivor, dead) = recover_a_shard_alone(Fsync::Always).await;
+    let (returned, added) = (dead[0], cluster.add());
+    cluster.join(added).await;
+    cluster.join(returned).await;
+    let has_checkpoint = || cluster.disk(returned).open("checkpoints/1/FORMAT").is_ok();
+    within(30, "it keeps a checkpoint", has_checkpoint).await;
+    cluster.crash(&[returned]);
+
+    let kept = start_checkpoint(&mut cluster, returned).await;
+    let others: Vec<_> = (0..=added).filter(|at| *at != returned).collect();
+    cluster.recover(kept, &others).await.expect("recovered");
+    sleep(Duration::from_secs(10)).await;
+    for (at, text) in [(kept, "common"), (survivor, "recovered")] {
+        assert_eq!(cluster.read(at, "k").await.value, value(text));
+    }
+}
+
+/// Recovers the shard of five nodes, and then changes its key. Returns the survivor and the dead nodes.
+async fn recover_a_shard_alone(fsync: Fsync) -> (Cluster, usize, Vec<usize>) {
+    let mut cluster = Cluster::new(5).on_disks(fsync).run().await;
+    let mut dead: Vec<_> = (0..5)
+        .filter(|at| cluster.node(*at).should_hold(SHARD))
+        .collect();
+    let survivor = dead.remove(0);
+    cluster.write(survivor, "k", "common").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(&dead);
+    sleep(Duration::from_secs(3)).await;
+    cluster.recover(survivor, &dead).await.expect("recovered");
+    cluster.write(survivor, "k", "recovered").await;
+    (cluster, survivor, dead)
+}
+
+/// Starts a server from the first checkpoint of a machine, as the manual says. Returns its machine.
+async fn start_checkpoint(cluster: &mut Cluster, of: usize) -> usize {
+    let (kept, checkpoint) = (
+        cluster.copy(of),
+        cluster.disk(of).duplicate_folder("checkpoints/1"),
+    );
+    let machine = &mut cluster.machines[kept];
+    "kept:8081".clone_into(&mut machine.config.info.peer_addr);
+    (machine.disk, machine.config.seeds) = (Some(checkpoint), vec!["kept:8081".to_owned()]);
+    cluster.join(kept).await;
+    kept
 }

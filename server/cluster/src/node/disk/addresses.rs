@@ -26,6 +26,8 @@ pub(in crate::node) struct AddressHistory {
     later: Vec<String>,
     /// The addresses of the other nodes before the whole cluster moved. Has none of the seeds.
     pub(in crate::node) left_behind: BTreeMap<NodeId, String>,
+    /// The only addresses that the node may call, if it has started from a checkpoint. Its cluster still runs.
+    pub(in crate::node) confined_to: Option<Vec<String>>,
 }
 
 impl AddressHistory {
@@ -35,15 +37,16 @@ impl AddressHistory {
             first,
             later: Vec::new(),
             left_behind: BTreeMap::new(),
+            confined_to: None,
         }
     }
 
-    /// Loads the history of the member `me`, and stores its move if it has another address now. Blocks for the
-    /// disk.
+    /// Loads the history of the member `me`, and stores its move if it has another address now. `logged` is
+    /// `map` with the last changes in its log. Blocks for the disk.
     pub(super) fn update(
         directory: &DataDir,
         (me, first): (NodeId, String),
-        map: &ClusterMap,
+        (map, logged): (&ClusterMap, Option<&ClusterMap>),
         config: &Config,
     ) -> io::Result<Self> {
         let mut history = Self::load(directory, first);
@@ -60,11 +63,15 @@ impl AddressHistory {
             && seeds.contains(addr)
             && !others().any(|to| seeds.contains(&to.addr));
         if has_cluster_moved && others().next().is_some() {
-            history.left_behind = others().map(|to| (to.node, to.addr)).collect();
-            let pairs = others().map(|to| format!("{}={}", to.node, to.addr));
+            // A later address replaces an earlier one.
+            let logged = logged.into_iter().flat_map(ClusterMap::addresses);
+            let known = others().chain(logged.filter(|to| to.node != me));
+            history.left_behind = known.map(|to| (to.node, to.addr)).collect();
+            let pairs = (history.left_behind.iter()).map(|(node, addr)| format!("{node}={addr}"));
             directory.set_property(LEFT_BEHIND, &pairs.collect::<Vec<_>>().join(" "))?;
         }
         history.left_behind.retain(|_, addr| !seeds.contains(addr));
+        history.confined_to = directory.is_checkpoint().then(|| seeds.clone());
         Ok(history)
     }
 
@@ -81,6 +88,7 @@ impl AddressHistory {
             first,
             later: words(MOVED_TO),
             left_behind: left_behind.collect(),
+            confined_to: None,
         }
     }
 

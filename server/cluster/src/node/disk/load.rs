@@ -119,7 +119,8 @@ impl StoredNode {
         {
             groups.replay(recovery, plan).map_err(in_directory)?;
             let me = (*node, me.info.peer_addr.clone());
-            addresses = AddressHistory::update(directory, me, &groups.map(plan), config)
+            let (map, logged) = (groups.map(plan), groups.logged_map());
+            addresses = AddressHistory::update(directory, me, (&map, logged.as_ref()), config)
                 .map_err(write_error)?;
             if directory.property(ENTRIES).as_deref() != Some(SYNCED) {
                 groups.abstain(&journal)?;

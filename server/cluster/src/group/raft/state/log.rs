@@ -115,6 +115,10 @@ pub(in crate::group::raft) fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) ->
     }
 }
 
+fn needs_stored_commit<S: StateMachine>(entry: &EntryOf<S>) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if S::needs_stored_commit(&proposal.0))
+}
+
 impl<S: StateMachine> Inner<S> {
     fn push(&mut self, entry: EntryOf<S>) -> io::Result<()> {
         let begins = self.entries.is_empty() && self.purged.is_none();
@@ -581,7 +585,22 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        self.lock().committed = committed;
+        let mut inner = self.lock();
+        let [from, to] = [inner.committed, committed].map(|id| inner.count_before(id.next_index()));
+        inner.committed = committed;
+        let newly_committed = || inner.entries.range(from.min(to)..to);
+        if let Some(writer) = self.0.writer.get()
+            && newly_committed().any(needs_stored_commit::<S>)
+            // Otherwise the commit stems from a snapshot, which replaces these entries.
+            && newly_committed().next_back().map(|entry| entry.log_id) == committed
+        {
+            let record = Record::<()>::Append {
+                committed: committed.as_ref().map(position),
+                entries: Vec::new(),
+            };
+            // The journal keeps its order, so no record that depends on the commit outlasts it.
+            writer.write(&record, Durability::Synced, |_| {});
+        }
         Ok(())
     }
 
