@@ -422,6 +422,9 @@ async fn server_from_a_checkpoint_leaves_the_running_cluster_alone() {
 
     let kept = start_checkpoint(&mut cluster, returned).await;
     let others: Vec<_> = (0..=added).filter(|at| *at != returned).collect();
+    // The server learns of the added node only in its first recovery, which then asks for that node.
+    let first = cluster.recover(kept, &others[..others.len() - 1]).await;
+    assert!(first.is_err(), "it has reached the added node");
     cluster.recover(kept, &others).await.expect("recovered");
     sleep(Duration::from_secs(10)).await;
     for (at, text) in [(kept, "common"), (survivor, "recovered")] {
