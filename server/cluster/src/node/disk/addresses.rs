@@ -63,9 +63,9 @@ impl AddressHistory {
             && seeds.contains(addr)
             && !others().any(|to| seeds.contains(&to.addr));
         if has_cluster_moved && others().next().is_some() {
-            // A later address replaces an earlier one.
+            // The log only adds nodes. Its addresses for the others may be from after this move.
             let logged = logged.into_iter().flat_map(ClusterMap::addresses);
-            let known = others().chain(logged.filter(|to| to.node != me));
+            let known = logged.filter(|to| to.node != me).chain(others());
             history.left_behind = known.map(|to| (to.node, to.addr)).collect();
             let pairs = (history.left_behind.iter()).map(|(node, addr)| format!("{node}={addr}"));
             directory.set_property(LEFT_BEHIND, &pairs.collect::<Vec<_>>().join(" "))?;
