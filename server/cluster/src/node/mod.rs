@@ -299,9 +299,10 @@ impl Node {
             ..
         } = joiner;
         let (cluster, name) = (plan.cluster, config.info.name.clone());
+        let me = history.identity(MemberId { cluster, node });
         if stored.is_some() {
             // The fetch needs an identity. No request is answered before `member` is set.
-            let _ = identity.assign(MemberId { cluster, node });
+            let _ = identity.assign(me);
         }
         let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
         if let Some(disk) = &self.disk {
@@ -338,7 +339,7 @@ impl Node {
         };
         // No other task sets these.
         let _ = self.member.set(member);
-        let _ = identity.assign(MemberId { cluster, node });
+        let _ = identity.assign(me);
         if self.lifecycle.must_exit() {
             return;
         }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io};
 
 use trandb_storage::DataDir;
 
-use crate::{cluster_map::ClusterMap, ids::NodeId, node::config::Config};
+use crate::{cluster_map::ClusterMap, ids::NodeId, node::config::Config, peer::MemberId};
 
 /// The property with the later addresses of the node, the oldest first.
 const MOVED_TO: &str = "moved-to";
@@ -95,6 +95,15 @@ impl AddressHistory {
     /// The address of this node in `map`; its first one if the map does not have the node.
     pub(in crate::node) fn listed<'a>(&'a self, map: &'a ClusterMap, me: NodeId) -> &'a str {
         map.info(me).map_or(&self.first, |info| &info.peer_addr)
+    }
+
+    /// The identity of `member` in handshakes. Servers from checkpoints form a cluster of their own, so the running
+    /// cluster takes nothing from them, whatever their addresses are.
+    pub(in crate::node) fn identity(&self, mut member: MemberId) -> MemberId {
+        if self.confined_to.is_some() {
+            member.cluster.0 = !member.cluster.0;
+        }
+        member
     }
 
     /// Whether the node has ever started at `addr` from this directory.

@@ -77,7 +77,9 @@ impl EpochFollower {
                     continue;
                 };
                 if survivor == self.groups.node {
-                    self.restart_shard(shard, slot, epoch).await;
+                    if !awaits_stored_map(&self.groups, shard, epoch) {
+                        self.restart_shard(shard, slot, epoch).await;
+                    }
                 } else if !has_data(slot) {
                     self.advance_empty_slot(shard, slot, epoch).await;
                 }
@@ -204,6 +206,17 @@ fn install<S: StateMachine>(
         // Unexpected: the first replica has started with the same settings.
         Err(error) => tracing::error!(%error, "cannot restart a replica"),
     }
+}
+
+/// Whether this node has only heard of the `epoch` of `shard`, and its log of the members group will bring it. After a
+/// restart, the node could not tell returning nodes of that epoch.
+///
+/// An evicted node may get no log. After a recovery of the members group, the command waits for the copies of the map.
+fn awaits_stored_map(groups: &Groups, shard: ShardId, epoch: Epoch) -> bool {
+    let members_epoch = groups.map(|map| map.members_placement().epoch);
+    groups.stored_epoch(shard) < epoch
+        && groups.members_group().epoch() == members_epoch
+        && !groups.is_evicted()
 }
 
 fn has_data(slot: &ReplicaSlot<Replica>) -> bool {
