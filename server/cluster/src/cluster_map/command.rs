@@ -10,8 +10,11 @@ use trandb_common::Partitioning;
 use trandb_database::protocol::{ProtocolVersion, VersionRange};
 use trandb_engine::ShardId;
 
-use super::{IncarnationId, NodeInfo, SurvivorLog};
-use crate::ids::{Epoch, NodeId};
+use super::{IncarnationId, NodeInfo};
+use crate::{
+    group::LogPosition,
+    ids::{Epoch, NodeId},
+};
 
 /// A change of the map.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -94,6 +97,17 @@ pub enum MapCommand {
     RaiseEpoch,
     /// Like [`Recover`](Self::Recover), with the log of the survivor.
     RecoverFrom(ShardId, NodeId, SurvivorLog),
+}
+
+/// The log of a survivor, when it was chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SurvivorLog {
+    /// The epoch of the log.
+    pub(crate) epoch: Epoch,
+    /// Its last entry.
+    pub(crate) last: LogPosition,
+    /// The epoch that continues it.
+    pub(crate) continued_in: Epoch,
 }
 
 /// A request for a node id.

@@ -78,10 +78,9 @@ pub(crate) mod tests;
 
 pub use bootstrap_plan::{BootstrapPlan, IncarnationId, InitialMember};
 pub use cluster_config::ClusterConfig;
-pub use command::{MapCommand, MapReply, Registration};
+pub use command::{MapCommand, MapReply, Registration, SurvivorLog};
 use placement::PlacementNode;
 use resharding::Resharding;
-pub use survivor_logs::SurvivorLog;
 
 /// The number of node ids that a recovery of the members group skips. The lost majority may have
 /// assigned some of them, and no two processes may share one.

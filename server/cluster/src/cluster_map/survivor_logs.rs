@@ -3,26 +3,14 @@
 //! A replica whose log ends no later than the survivor's has no committed write that the survivor lacks (Raft, section
 //! 5.4.1). Its node can therefore replace it without a checkpoint.
 
-use serde::{Deserialize, Serialize};
 use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::ShardId;
 
-use super::{ClusterMap, MapCommand, MapReply};
+use super::{ClusterMap, MapCommand, MapReply, SurvivorLog};
 use crate::{
     group::LogPosition,
     ids::{Epoch, NodeId},
 };
-
-/// The log of a survivor, when it was chosen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct SurvivorLog {
-    /// The epoch of the log.
-    pub(crate) epoch: Epoch,
-    /// Its last entry.
-    pub(crate) last: LogPosition,
-    /// The epoch that continues it.
-    pub(crate) continued_in: Epoch,
-}
 
 impl ClusterMap {
     /// Returns the command that continues `shard` from the `log` of `survivor`.
