@@ -139,8 +139,11 @@ impl Invariants {
             })?;
             check_stored_epochs(&before, &progress, |shard| {
                 let (map, me) = (node.map()?, progress.first()?.id.node);
-                let is_survivor = map.placement(shard)?.survivor == me;
-                node.stored_epoch(shard).filter(|_| !is_survivor)
+                if map.placement(shard)?.survivor == me {
+                    node.epoch_on_disk(shard)
+                } else {
+                    node.stored_epoch(shard)
+                }
             })?;
             for replica in progress.iter().filter(|now| !before.contains(now)) {
                 self.persistent_state.check(replica)?;

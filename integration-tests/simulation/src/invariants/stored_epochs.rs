@@ -1,11 +1,12 @@
-//! Stored epochs: a node receives a recovered replica only after it has stored the map of that recovery. Otherwise the
-//! node could restart with new replicas beside an old map and its children, and a further recovery would mix them.
+//! Stored epochs: a node has a recovered replica only after it has stored the map of that recovery. Otherwise the node
+//! could restart with new replicas beside an old map. It would tell that map to returning nodes, and a further recovery
+//! would mix the new replicas with the old children.
 
 use trandb_cluster::{group::Progress, ids::Epoch};
 use trandb_engine::ShardId;
 
 /// Compares the replicas of one process in two ticks. `stored_epoch` returns the epoch of a shard in the node's stored
-/// map, or `None` if the node is the shard's survivor.
+/// map, or `None` if the node need not store it.
 ///
 /// # Errors
 ///
@@ -25,7 +26,7 @@ pub fn check_stored_epochs(
             && stored < new.epoch
         {
             return Err(format!(
-                "node {} has received group {} in epoch {}, but has stored epoch {stored} in its map",
+                "node {} has group {} in epoch {}, but has stored epoch {stored} in its map",
                 new.id.node, new.group, new.epoch
             ));
         }

@@ -129,7 +129,7 @@ fn detects_a_copy_that_arrives_before_its_map() {
         |before: &[Progress], stored| check_stored_epochs(before, &new, |_| stored).is_ok();
     assert!(!allows(&old, Some(EPOCH)));
     assert!(allows(&old, Some(EPOCH.next())));
-    assert!(allows(&old, None), "the survivor begins the epoch");
+    assert!(allows(&old, None), "a survivor has no disk");
     assert!(allows(&[], Some(EPOCH)), "the process has just started");
 }
 

@@ -326,7 +326,7 @@ impl MemberBuilder {
             }
             shards.push(ReplicaSlot::with(replica));
         }
-        Ok(Groups::new(
+        let groups = Groups::new(
             node,
             self.config.info.clone(),
             &self.peers,
@@ -334,7 +334,11 @@ impl MemberBuilder {
             shards,
             Arc::clone(&factory.layout),
             quarantine,
-        ))
+        );
+        if let Some(map) = stored.fetched_map {
+            groups.adopt_map(map);
+        }
+        Ok(groups)
     }
 
     fn spawn_read_index(&self, groups: &Arc<Groups>) -> ReadIndexSender {
@@ -457,6 +461,7 @@ impl MemberBuilder {
             groups: Arc::clone(groups),
             factory,
             lifecycle: Arc::clone(&self.lifecycle),
+            disk: self.disk.clone(),
         };
         task::spawn(watchdog.run());
         task::spawn(retirement.run());

@@ -583,9 +583,15 @@ impl Node {
         Some(members_group.chain(shards).collect())
     }
 
-    /// The epoch of `shard` in the map that this node would restart with.
+    /// The epoch of `shard` in this node's replica of the members group.
     pub fn stored_epoch(&self, shard: ShardId) -> Option<crate::ids::Epoch> {
         Some(self.groups()?.stored_epoch(shard))
+    }
+
+    /// The epoch of `shard` that this node would know after a restart; `None` without a data directory.
+    pub fn epoch_on_disk(&self, shard: ShardId) -> Option<crate::ids::Epoch> {
+        let fetched = self.disk.as_ref()?.fetched_epoch(shard);
+        self.stored_epoch(shard).max(fetched)
     }
 
     /// Purges all applied entries from the logs of all shards.

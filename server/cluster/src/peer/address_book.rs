@@ -33,7 +33,7 @@ struct Entries {
     /// New addresses that the map does not have yet, each with the end of its lifetime.
     announced: BTreeMap<NodeId, (String, Instant)>,
     /// Addresses that must not be called: the original of a copied cluster may run there.
-    left_behind: BTreeMap<NodeId, String>,
+    left_behind: BTreeMap<NodeId, BTreeSet<String>>,
     /// The only nodes that may be called; `None` for all.
     permitted: Option<BTreeSet<NodeId>>,
     /// The only addresses to which connections are opened; `None` for all.
@@ -58,7 +58,7 @@ impl Entries {
         let listed = self.listed.get(&node).map(|listing| &listing.addr);
         let addr = match (self.announced(node), self.left_behind.get(&node)) {
             (Some(announced), _) => announced,
-            (None, Some(left_behind)) => listed.filter(|listed| *listed != left_behind)?,
+            (None, Some(left_behind)) => listed.filter(|listed| !left_behind.contains(*listed))?,
             (None, None) => listed.unwrap_or(&to.addr),
         };
         Some(if *addr == to.addr {
@@ -124,17 +124,20 @@ impl AddressBook {
     pub(crate) fn accept(&self, Address { node, addr }: Address) {
         let (mut entries, now) = (self.write(), Instant::now());
         entries.announced.retain(|_, (_, end)| now < *end);
+        if (entries.left_behind.get(&node)).is_some_and(|left_behind| left_behind.contains(&addr)) {
+            entries.left_behind.remove(&node);
+        }
         entries
             .announced
             .insert(node, (addr, now + ANNOUNCEMENT_LIFETIME));
-        if entries.left_behind.get(&node) == entries.announced(node) {
-            entries.left_behind.remove(&node);
-        }
     }
 
-    /// Sets the addresses that must not be called.
-    pub(crate) fn leave_behind(&self, addresses: BTreeMap<NodeId, String>) {
-        self.write().left_behind = addresses;
+    /// Adds addresses that must not be called.
+    pub(crate) fn leave_behind(&self, addresses: BTreeSet<(NodeId, String)>) {
+        let left_behind = &mut self.write().left_behind;
+        for (node, addr) in addresses {
+            left_behind.entry(node).or_default().insert(addr);
+        }
     }
 
     /// Allows connections to these addresses only, or to all.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_cluster::node::ExitReason;
+use trandb_cluster::{ids::Epoch, node::ExitReason};
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::Disk as _};
 
@@ -403,9 +403,46 @@ async fn survivor_tells_of_its_recovery_right_after_a_power_cut() {
         cluster.join(*at).await;
     }
     sleep(Duration::from_secs(5)).await;
-    for at in dead {
-        let read = cluster.try_read(at, "k", 5).await;
-        assert!(!read.is_ok_and(|read| read.is_some_and(|it| it.value == value("common"))));
+    assert_nobody_reads(&cluster, &dead, "common").await;
+}
+
+/// The survivor fetches the map from a follower, so its replica of the members group lacks the recovery.
+#[tokio::test(start_paused = true)]
+async fn survivor_that_is_cut_off_from_the_leader_remembers_its_recovery() {
+    let mut cluster = Cluster::new(5).on_disks(Fsync::Always).run().await;
+    let (mut dead, others): (Vec<_>, Vec<_>) =
+        (0..5).partition(|at| cluster.node(*at).should_hold(SHARD));
+    let survivor = dead.remove(0);
+    cluster.write(survivor, "k", "common").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(&dead);
+    cluster.network.isolate(&[survivor]);
+    sleep(Duration::from_secs(5)).await;
+    let follows = |at: &usize| !cluster.node(*at).progress().expect("a member")[0].is_leader;
+    let follower = others.iter().copied().find(follows).expect("one leader");
+    let network = &cluster.network;
+    network.isolate_with_bridge(&[survivor], Some(follower));
+    cluster.recover(follower, &dead).await.expect("recovered");
+    cluster.write(follower, "k", "recovered").await;
+    assert_eq!(
+        cluster.node(survivor).stored_epoch(SHARD),
+        Some(Epoch::FIRST)
+    );
+
+    cluster.crash(&[survivor, others[0], others[1]]);
+    cluster.network.heal();
+    cluster.join(survivor).await;
+    for at in &dead {
+        cluster.join(*at).await;
+    }
+    sleep(Duration::from_secs(5)).await;
+    assert_nobody_reads(&cluster, &dead, "common").await;
+}
+
+async fn assert_nobody_reads(cluster: &Cluster, nodes: &[usize], text: &str) {
+    for at in nodes {
+        let read = cluster.try_read(*at, "k", 5).await;
+        assert!(!read.is_ok_and(|read| read.is_some_and(|it| it.value == value(text))));
     }
 }
 

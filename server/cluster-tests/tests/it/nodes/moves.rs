@@ -47,13 +47,22 @@ async fn refused_copy_leaves_its_original_alone() {
     .await;
 }
 
-/// The copy of n3 never starts, so the map of the copies keeps the address of its original.
+/// The copy of n3 never starts, so the map of the copies keeps the address of its original. That address is only in
+/// the last entry of their logs.
 #[tokio::test(start_paused = true)]
 async fn copied_cluster_never_calls_its_original() {
     let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
     cluster.write(0, "k", "kept").await;
+    cluster.crash(&[2]);
+    let mut originals = cluster.machines[0].config.seeds.clone();
+    originals.push("moved:8081".to_owned());
+    cluster.machines[2].config.info.peer_addr = originals[3].clone();
+    cluster.start(2);
+    within(10, "n3 has moved", || {
+        (0..2).all(|at| cluster.member(at, 2).peer_address == originals[3])
+    })
+    .await;
     cluster.crash(&[0, 1, 2]);
-    let originals = cluster.machines[0].config.seeds.clone();
     let seeds = ["a:8081", "b:8081", "c:8081"].map(str::to_owned);
     let copies = [0, 1].map(|original| {
         let copy = cluster.copy(original);

@@ -1,6 +1,6 @@
 //! The peer addresses that a data directory remembers, for [relocation](crate::node::membership::relocation).
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeSet, io};
 
 use trandb_storage::DataDir;
 
@@ -25,7 +25,7 @@ pub(in crate::node) struct AddressHistory {
     first: String,
     later: Vec<String>,
     /// The addresses of the other nodes before the whole cluster moved. Has none of the seeds.
-    pub(in crate::node) left_behind: BTreeMap<NodeId, String>,
+    pub(in crate::node) left_behind: BTreeSet<(NodeId, String)>,
     /// The only addresses that the node may call, if it has started from a checkpoint. Its cluster still runs.
     pub(in crate::node) confined_to: Option<Vec<String>>,
 }
@@ -36,7 +36,7 @@ impl AddressHistory {
         Self {
             first,
             later: Vec::new(),
-            left_behind: BTreeMap::new(),
+            left_behind: BTreeSet::new(),
             confined_to: None,
         }
     }
@@ -51,26 +51,30 @@ impl AddressHistory {
     ) -> io::Result<Self> {
         let mut history = Self::load(directory, first);
         let (addr, seeds) = (&config.info.peer_addr, &config.seeds);
-        if history.later.last().unwrap_or(&history.first) != addr {
+        let is_first_start = history.later.last().unwrap_or(&history.first) != addr;
+        let others = || map.addresses().filter(|to| to.node != me);
+        let has_cluster_moved = history.listed(map, me) != addr
+            && seeds.contains(addr)
+            && !others().any(|to| seeds.contains(&to.addr));
+        if has_cluster_moved && others().next().is_some() {
+            if is_first_start {
+                // At a later start, the log may have the addresses from after this move.
+                let logged = logged.into_iter().flat_map(ClusterMap::addresses);
+                let logged = logged.filter(|to| to.node != me);
+                history.left_behind = logged.map(|to| (to.node, to.addr)).collect();
+            }
+            (history.left_behind).extend(others().map(|to| (to.node, to.addr)));
+            let pairs = (history.left_behind.iter()).map(|(node, addr)| format!("{node}={addr}"));
+            directory.set_property(LEFT_BEHIND, &pairs.collect::<Vec<_>>().join(" "))?;
+        }
+        if is_first_start {
             history.later.retain(|earlier| earlier != addr);
             history.later.push(addr.clone());
             let surplus = history.later.len().saturating_sub(MOVES_MAX);
             history.later.drain(..surplus);
             directory.set_property(MOVED_TO, &history.later.join(" "))?;
         }
-        let others = || map.addresses().filter(|to| to.node != me);
-        let has_cluster_moved = history.listed(map, me) != addr
-            && seeds.contains(addr)
-            && !others().any(|to| seeds.contains(&to.addr));
-        if has_cluster_moved && others().next().is_some() {
-            // The log only adds nodes. Its addresses for the others may be from after this move.
-            let logged = logged.into_iter().flat_map(ClusterMap::addresses);
-            let known = logged.filter(|to| to.node != me).chain(others());
-            history.left_behind = known.map(|to| (to.node, to.addr)).collect();
-            let pairs = (history.left_behind.iter()).map(|(node, addr)| format!("{node}={addr}"));
-            directory.set_property(LEFT_BEHIND, &pairs.collect::<Vec<_>>().join(" "))?;
-        }
-        history.left_behind.retain(|_, addr| !seeds.contains(addr));
+        (history.left_behind).retain(|(_, addr)| !seeds.contains(addr));
         history.confined_to = directory.is_checkpoint().then(|| seeds.clone());
         Ok(history)
     }

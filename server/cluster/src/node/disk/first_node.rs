@@ -5,7 +5,7 @@ use std::iter;
 use trandb_engine::{Limit, Shard, ShardId};
 use trandb_storage::{Journal, SnapshotError};
 
-use super::{ENTRIES, SYNCED, write_commitment};
+use super::{ENTRIES, NodeFile, SYNCED};
 use crate::{
     bootstrap::{BootstrapPlan, Commitment, IncarnationId, InitialMember},
     group::{store_first_replica, store_unused_slot},
@@ -56,6 +56,10 @@ impl FirstNode<'_> {
             plan: plan.expect("it has a member"),
             node: Some(NODE),
         };
-        write_commitment(journal, Some(&commitment))
+        let file = NodeFile {
+            commitment: Some(commitment),
+            fetched_map: None,
+        };
+        file.write(journal)
     }
 }

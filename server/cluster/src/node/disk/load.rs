@@ -1,17 +1,19 @@
 //! Loads a node from its data directory.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use trandb_engine::{Layout, ShardId};
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
 
 use super::{
-    AddressHistory, COMMITMENT_STREAM, ENTRIES, NodeDisk, SYNCED, UNSYNCED, addresses::REFUSED_AT,
+    AddressHistory, ENTRIES, NodeDisk, SYNCED, UNSYNCED,
+    addresses::REFUSED_AT,
+    node_file::{NODE_STREAM, NodeFile},
 };
 use crate::{
     bootstrap::Commitment,
     cluster_map::{BootstrapPlan, ClusterMap},
-    codec::{InvalidRecord, decode_record},
+    codec::InvalidRecord,
     group::{GroupStore, Replay, ReplayError, Settings, SlotState, StateMachine as _},
     ids::GroupId,
     limits::SHARDS_MAX,
@@ -78,6 +80,8 @@ pub(in crate::node) struct StoredGroups {
     pub(in crate::node) members_group: Replay<ClusterMap>,
     /// The founding shards, and all others up to the last one with a record.
     pub(in crate::node) shards: Vec<Replay<Replica>>,
+    /// The last map from another node under which this one has restarted a shard.
+    pub(in crate::node) fetched_map: Option<ClusterMap>,
     settings: Settings,
 }
 
@@ -98,7 +102,8 @@ impl StoredNode {
         };
         let (journal, recovery) = Journal::open(directory, options)?;
         let journal = Arc::new(journal);
-        let commitment = load_commitment(&recovery).map_err(in_directory)?;
+        let file = NodeFile::load(&recovery).map_err(in_directory)?;
+        let commitment = file.commitment.clone();
         let mut groups = None;
         let mut addresses = AddressHistory::new(config.info.peer_addr.clone());
         let write_error = |cause| OpenError::Io {
@@ -118,6 +123,7 @@ impl StoredNode {
             }) = &commitment
         {
             groups.replay(recovery, plan).map_err(in_directory)?;
+            groups.fetched_map.clone_from(&file.fetched_map);
             let me = (*node, me.info.peer_addr.clone());
             let (map, logged) = (groups.map(plan), groups.logged_map());
             addresses = AddressHistory::update(directory, me, (&map, logged.as_ref()), config)
@@ -127,7 +133,7 @@ impl StoredNode {
             }
         } else if journal.end().0 > 0 {
             return Err(LoadError::Disk(OpenError::Missing {
-                path: format!("{path}/snapshots/{}-0.snapshot", COMMITMENT_STREAM.0),
+                path: format!("{path}/snapshots/{}-0.snapshot", NODE_STREAM.0),
                 detail: "it names the node that has written the log".to_owned(),
             }));
         }
@@ -140,7 +146,10 @@ impl StoredNode {
             .set_property(ENTRIES, entries)
             .map_err(write_error)?;
         Ok(Self {
-            disk: NodeDisk { journal },
+            disk: NodeDisk {
+                journal,
+                file: Mutex::new(file),
+            },
             commitment,
             groups,
             addresses,
@@ -157,14 +166,6 @@ impl StoredNode {
     pub fn journal(&self) -> &Arc<Journal> {
         self.disk.journal()
     }
-}
-
-fn load_commitment(recovery: &Recovery) -> Result<Option<Commitment>, ReplayError> {
-    if !recovery.snapshots().contains(&COMMITMENT_STREAM) {
-        return Ok(None);
-    }
-    let chunk = recovery.open_snapshot(COMMITMENT_STREAM)?.next_chunk()?;
-    Ok(decode_record(&chunk.ok_or(InvalidRecord::Malformed)?)?)
 }
 
 /// Checks that the node of `config` may start from the directory.
@@ -197,6 +198,7 @@ impl StoredGroups {
             shards: shards
                 .map(|shard| Replay::new(GroupId::of_shard(shard), settings))
                 .collect(),
+            fetched_map: None,
             settings: settings.clone(),
         }
     }
@@ -210,14 +212,16 @@ impl StoredGroups {
         )
     }
 
-    /// The stored map with all changes in its log. The disk does not tell whether the last entries are committed.
+    /// The stored map with all changes in its log, or the fetched map if that is newer. The disk does not tell whether
+    /// the last entries of the log are committed.
     pub(in crate::node) fn logged_map(&self) -> Option<ClusterMap> {
         let replica = self.members_group.replica.as_ref()?;
         let mut map = replica.read_with(Clone::clone);
         for command in replica.unapplied_commands() {
             let _ = map.apply(&command);
         }
-        Some(map)
+        let maps = self.fetched_map.iter().cloned().chain([map]);
+        maps.max_by_key(|map| (map.cluster_epoch(), map.revision()))
     }
 
     /// Continues the streams of all groups that the cluster may come to have, in the order of their ids.
@@ -250,7 +254,7 @@ impl StoredGroups {
 
     fn replay(&mut self, mut recovery: Recovery, plan: &BootstrapPlan) -> Result<(), ReplayError> {
         let streams = recovery.snapshots().into_iter();
-        for stream in streams.filter(|stream| *stream != COMMITMENT_STREAM) {
+        for stream in streams.filter(|stream| *stream != NODE_STREAM) {
             let file = recovery.open_snapshot(stream)?;
             match self.shard(stream)? {
                 Some(shard) => shard.load_snapshot(file)?,

@@ -1,28 +1,25 @@
 //! The data directory of a node.
 //!
 //! Each group has the stream of its id in the journal. The stream of [`GroupId::NODE`] has no records:
-//! its snapshot file holds the node's [`Commitment`].
+//! its snapshot file is the [`NodeFile`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use trandb_storage::{Journal, SnapshotError, StreamId};
+use trandb_engine::ShardId;
+use trandb_storage::{Journal, SnapshotError};
 
-use crate::{
-    bootstrap::Commitment,
-    codec::encode_record,
-    ids::{Epoch, GroupId},
-};
+use self::node_file::NodeFile;
+use crate::{bootstrap::Commitment, cluster_map::ClusterMap, ids::Epoch};
 
 mod addresses;
 mod first_node;
 mod load;
+mod node_file;
 
 pub(super) use addresses::AddressHistory;
 pub use first_node::FirstNode;
 pub(super) use load::StoredGroups;
 pub use load::{LoadError, StoredNode};
-
-const COMMITMENT_STREAM: StreamId = StreamId(GroupId::NODE.0 as u64);
 
 /// The property of a node's directory that says whether acknowledged entries may be unsynced.
 const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;
@@ -38,6 +35,8 @@ const EVICTED_IN: &str = "evicted-in";
 /// The data directory of a running node.
 pub(super) struct NodeDisk {
     journal: Arc<Journal>,
+    /// The content on the disk. Locked during a write.
+    file: Mutex<NodeFile>,
 }
 
 impl NodeDisk {
@@ -47,9 +46,33 @@ impl NodeDisk {
 
     /// Stores the commitment durably, or fails the journal. Blocks for the disk.
     pub(super) fn store_commitment(&self, commitment: Option<&Commitment>) {
-        if let Err(error) = write_commitment(&self.journal, commitment) {
+        if let Err(error) = self.change_file(|file| file.commitment = commitment.cloned()) {
             self.journal.fail(error);
         }
+    }
+
+    /// Stores a map that is ahead of the node's replica of the members group. Blocks for the disk.
+    pub(super) fn store_fetched_map(&self, map: ClusterMap) -> Result<(), SnapshotError> {
+        self.change_file(|file| file.fetched_map = Some(map))
+    }
+
+    /// The epoch of `shard` in the [fetched map](Self::store_fetched_map).
+    pub(super) fn fetched_epoch(&self, shard: ShardId) -> Option<Epoch> {
+        Some(self.file().fetched_map.as_ref()?.shard_epoch(shard))
+    }
+
+    fn change_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<(), SnapshotError> {
+        let mut file = self.file();
+        let mut changed = file.clone();
+        change(&mut changed);
+        changed.write(&self.journal)?;
+        *file = changed;
+        Ok(())
+    }
+
+    /// Ignores poisoning: the content changes in one step.
+    fn file(&self) -> MutexGuard<'_, NodeFile> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the node from starting at `addr` again. It would take over as soon as its original is down, and
@@ -100,13 +123,4 @@ impl NodeDisk {
             tracing::warn!(%error, "the next start will take this stop for a crash");
         }
     }
-}
-
-fn write_commitment(
-    journal: &Journal,
-    commitment: Option<&Commitment>,
-) -> Result<(), SnapshotError> {
-    let mut file = journal.begin_snapshot(COMMITMENT_STREAM, journal.end())?;
-    file.write_chunk(&encode_record(&commitment))?;
-    file.finish()
 }

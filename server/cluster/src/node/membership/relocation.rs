@@ -143,7 +143,7 @@ pub(crate) fn prepare(
     book.confine_to(history.confined_to.clone());
     let others = map.addresses().filter(|to| to.node != me);
     let (left_behind, callable): (Vec<_>, Vec<_>) =
-        others.partition(|to| history.left_behind.get(&to.node) == Some(&to.addr));
+        others.partition(|to| history.left_behind.contains(&(to.node, to.addr.clone())));
     if !left_behind.is_empty() {
         let names = left_behind.iter().map(|to| node_name(map, to.node));
         tracing::info!(

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
+use trandb_database::task::run_blocking;
 use trandb_engine::ShardId;
 
 use super::summaries::proven_count;
@@ -14,6 +15,7 @@ use crate::{
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
+        disk::NodeDisk,
         lifecycle::Lifecycle,
         names::group_list,
         replicas::{
@@ -27,6 +29,9 @@ use crate::{
 
 /// Time between two checks for a new epoch.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Time between two attempts to store a map.
+const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Restarts the members group with this node as its only voter, unless the group has an
 /// active leader or is in the new epoch already. Returns whether this node is the survivor.
@@ -60,6 +65,7 @@ pub(in crate::node) struct EpochFollower {
     pub(in crate::node) groups: Arc<Groups>,
     pub(in crate::node) factory: Arc<ReplicaFactory>,
     pub(in crate::node) lifecycle: Arc<Lifecycle>,
+    pub(in crate::node) disk: Option<Arc<NodeDisk>>,
 }
 
 impl EpochFollower {
@@ -77,7 +83,7 @@ impl EpochFollower {
                     continue;
                 };
                 if survivor == self.groups.node {
-                    if !awaits_stored_map(&self.groups, shard, epoch) {
+                    if self.store_epoch(shard, epoch).await {
                         self.restart_shard(shard, slot, epoch).await;
                     }
                 } else if !has_data(slot) {
@@ -131,6 +137,24 @@ impl EpochFollower {
         });
         let new = factory.restart_as_sole_voter(&old, restart, addr, newer, &factory.plan);
         install(&fence, restart.epoch, new.await);
+    }
+
+    /// Stores the map, unless the directory has one with this `epoch` of `shard`. After a crash, the node must still tell
+    /// returning nodes of that epoch. Returns `false` if the disk refuses.
+    async fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> bool {
+        let Some(disk) = self.disk.clone() else {
+            return true;
+        };
+        if self.groups.stored_epoch(shard) >= epoch || disk.fetched_epoch(shard) >= Some(epoch) {
+            return true;
+        }
+        let map = self.groups.map(Clone::clone);
+        let Err(error) = run_blocking(move || disk.store_fetched_map(map)).await else {
+            return true;
+        };
+        tracing::error!(%error, "a recovered shard stays down until this node can store the cluster map");
+        self.lifecycle.next_round(STORE_RETRY_INTERVAL).await;
+        false
     }
 
     /// Restarts a shard with this node as its only voter.
@@ -206,17 +230,6 @@ fn install<S: StateMachine>(
         // Unexpected: the first replica has started with the same settings.
         Err(error) => tracing::error!(%error, "cannot restart a replica"),
     }
-}
-
-/// Whether this node has only heard of the `epoch` of `shard`, and its log of the members group will bring it. After a
-/// restart, the node could not tell returning nodes of that epoch.
-///
-/// An evicted node may get no log. After a recovery of the members group, the command waits for the copies of the map.
-fn awaits_stored_map(groups: &Groups, shard: ShardId, epoch: Epoch) -> bool {
-    let members_epoch = groups.map(|map| map.members_placement().epoch);
-    groups.stored_epoch(shard) < epoch
-        && groups.members_group().epoch() == members_epoch
-        && !groups.is_evicted()
 }
 
 fn has_data(slot: &ReplicaSlot<Replica>) -> bool {

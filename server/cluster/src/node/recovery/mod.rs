@@ -68,7 +68,8 @@
 //! - No recovered shard serves a client while the map [is settling](crate::cluster_map::ClusterMap::is_settling).
 //! - A split that a recovery has undone returns for all shards, or for none. No transaction waits for its child
 //!   ([`undone_shards`]).
-//! - A node takes a recovered replica from another node only after it has stored the map with that epoch.
+//! - A node has a replica in a recovered epoch only after it has stored a map with that epoch. A survivor stores a
+//!   fetched map for that. Any other node waits until its replica of the members group has the map.
 //! - An outdated replica is kept until its keys have a second copy, or a new replica needs its memory. No child
 //!   is founded until then, since it would replace the replicas of a lost child.
 //!

@@ -166,7 +166,7 @@ impl Groups {
         })
     }
 
-    /// The epoch of `shard` in the map that this node would restart with: that of its replica of the members group.
+    /// The epoch of `shard` in this node's replica of the members group.
     ///
     /// The node takes no replica of a later epoch from others. After a restart that replica would lie beside the map
     /// and the children from before its recovery, and a further recovery would mix them.
