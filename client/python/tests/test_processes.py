@@ -191,13 +191,25 @@ def test_greenlets_block_no_signal(server):
     assert output(program(server, source, "import gevent.monkey, signal; gevent.monkey.patch_all()")) == "set()"
 
 
-def test_a_test_server_ends_with_its_killed_owner():
+@pytest.mark.parametrize("end", ["os.kill(os.getpid(), 9)", "os.killpg(0, 1)", ""], ids=["kill", "hangup", "exit"])
+def test_a_test_server_ends_with_its_owner(end):
     # The server inherits the pipe, which ends only when all its holders have ended.
     source = """
 import functools, os, subprocess, trandb.testing
 subprocess.Popen = functools.partial(subprocess.Popen, pass_fds=[os.dup(1)])
 server = trandb.testing.TestServer()
 print("ready", flush=True)
-os.kill(os.getpid(), 9)
 """
-    assert output(subprocess.Popen([sys.executable, "-c", source], stdout=subprocess.PIPE, text=True)) == "ready"
+    command = [sys.executable, "-c", source + end]
+    assert output(subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)) == "ready"
+
+
+def test_a_child_leaves_its_parent_the_log_of_a_test_server(server):
+    source = """
+server = trandb.testing.TestServer()
+if not os.fork():
+    sys.exit()
+print(os.wait()[1], '"ready"' in server.log())
+server.close()
+"""
+    assert output(program(server, source, first="import trandb.testing")) == "0 True"

@@ -11,7 +11,6 @@ from collections import deque
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from importlib import metadata
-from pathlib import Path
 from typing import Any
 
 from ._arguments import check_flags
@@ -52,11 +51,9 @@ class TestServer:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("TRANDB_")}
         self._faults: deque[str] = deque()
         with ExitStack() as stack:
-            self._log = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="trandb-"))) / "log"
-            with self._log.open("wb") as log:
-                self._process = subprocess.Popen(
-                    command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-                )
+            # A file without a name needs no cleanup, which the exit of a forked child would run too.
+            self._log = log = stack.enter_context(tempfile.TemporaryFile())
+            self._process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
             stack.callback(self._process.wait)
             stack.callback(self._process.kill)
             _kill_with_this_process(self._process.pid, stack)
@@ -93,7 +90,9 @@ class TestServer:
 
     def log(self) -> str:
         """Returns the server's log so far, with one JSON object a line."""
-        return self._log.read_text(encoding="utf-8", errors="replace")
+        # A plain read would move the position at which the server writes.
+        file = self._log.fileno()
+        return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
 
     def close(self) -> None:
         self._faults.clear()
