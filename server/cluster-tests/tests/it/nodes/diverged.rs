@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trandb_cluster::{ids::Epoch, node::ExitReason};
+use trandb_cluster::{
+    ids::{Epoch, NodeId},
+    node::ExitReason,
+};
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::Disk as _};
 
@@ -403,47 +406,71 @@ async fn survivor_tells_of_its_recovery_right_after_a_power_cut() {
         cluster.join(*at).await;
     }
     sleep(Duration::from_secs(5)).await;
-    assert_nobody_reads(&cluster, &dead, "common").await;
+    for at in dead {
+        let read = cluster.try_read(at, "k", 5).await;
+        assert!(!read.is_ok_and(|read| read.is_some_and(|it| it.value == value("common"))));
+    }
 }
 
-/// The survivor fetches the map from a follower, so its replica of the members group lacks the recovery.
+/// The survivor reaches no voter of the members group, so it fetches the map of its recovery. Then all nodes crash, and
+/// only the survivor and its dead node return.
 #[tokio::test(start_paused = true)]
 async fn survivor_that_is_cut_off_from_the_leader_remembers_its_recovery() {
-    let mut cluster = Cluster::new(5).on_disks(Fsync::Always).run().await;
-    let (mut dead, others): (Vec<_>, Vec<_>) =
-        (0..5).partition(|at| cluster.node(*at).should_hold(SHARD));
-    let survivor = dead.remove(0);
+    let cluster = Cluster::new(8).with_shards(1, 2);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    let (holders, others): (Vec<_>, Vec<_>) =
+        (0..8).partition(|at| cluster.node(*at).should_hold(SHARD));
+    let (survivor, dead) = (holders[0], holders[1]);
+    let map = cluster.node(survivor).map().expect("a member");
+    let votes =
+        |at| (map.members_placement().voters).contains(&NodeId(cluster.member(at, at).node));
+    let bridge = *others.iter().find(|at| !votes(**at)).expect("a learner");
     cluster.write(survivor, "k", "common").await;
-    sleep(Duration::from_secs(2)).await;
-    cluster.crash(&dead);
-    cluster.network.isolate(&[survivor]);
-    sleep(Duration::from_secs(5)).await;
-    let follows = |at: &usize| !cluster.node(*at).progress().expect("a member")[0].is_leader;
-    let follower = others.iter().copied().find(follows).expect("one leader");
+    cluster.crash(&[dead]);
     let network = &cluster.network;
-    network.isolate_with_bridge(&[survivor], Some(follower));
-    cluster.recover(follower, &dead).await.expect("recovered");
-    cluster.write(follower, "k", "recovered").await;
-    assert_eq!(
-        cluster.node(survivor).stored_epoch(SHARD),
-        Some(Epoch::FIRST)
-    );
+    network.isolate_with_bridge(&[survivor], Some(bridge));
+    sleep(Duration::from_secs(3)).await;
+    cluster.recover(bridge, &[dead]).await.expect("recovered");
+    cluster.write(bridge, "k", "recovered").await;
+    let replicated = cluster.node(survivor).stored_epoch(SHARD);
+    assert_eq!(replicated, Some(Epoch::FIRST));
 
-    cluster.crash(&[survivor, others[0], others[1]]);
+    cluster.crash(&[&others[..], &[survivor]].concat());
     cluster.network.heal();
     cluster.join(survivor).await;
-    for at in &dead {
-        cluster.join(*at).await;
-    }
-    sleep(Duration::from_secs(5)).await;
-    assert_nobody_reads(&cluster, &dead, "common").await;
+    let all_others = [&others[..], &[dead]].concat();
+    let recovered = cluster.recover(survivor, &all_others).await;
+    recovered.expect("recovered again");
+    let map = cluster.node(survivor).map().expect("a member");
+    assert!(map.shard_epoch(SHARD) > Epoch::FIRST);
+    cluster.join(dead).await;
+    assert_eq!(cluster.read(dead, "k").await.value, value("recovered"));
 }
 
-async fn assert_nobody_reads(cluster: &Cluster, nodes: &[usize], text: &str) {
-    for at in nodes {
-        let read = cluster.try_read(*at, "k", 5).await;
-        assert!(!read.is_ok_and(|read| read.is_some_and(|it| it.value == value(text))));
-    }
+/// The added node knows of the recovery, but has no majority. The dead nodes do not know it.
+#[tokio::test(start_paused = true)]
+async fn survivor_does_not_start_beside_a_majority_and_its_own_new_node() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[BYSTANDER, SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    let added = cluster.add();
+    cluster.join(added).await;
+    within(20, "the new node votes", || {
+        let groups = cluster.status(FIRST).groups;
+        groups
+            .iter()
+            .all(|it| it.voters.iter().all(|set| set.len() == 2))
+    })
+    .await;
+    cluster.crash(&[FIRST]);
+    cluster.join(BYSTANDER).await;
+    cluster.join(SECOND).await;
+    cluster.write(SECOND, "k", "second").await;
+
+    cluster.start(FIRST);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
+    assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
 }
 
 /// The checkpoint's log ends with the address of a node that has joined lately.

@@ -11,6 +11,7 @@ use trandb_engine::ShardId;
 
 use super::summaries::proven_count;
 use crate::{
+    cluster_map::ClusterMap,
     group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
@@ -53,6 +54,15 @@ pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Resta
             map.members_placement().survivor,
         )
     }) == (epoch, groups.node)
+}
+
+/// The fetched map, if it has a recovery that this node's replica of the members group lacks.
+///
+/// Clients may have been served under that map, so the next recovery of the members group continues from it. Otherwise
+/// that recovery continues from the replica.
+pub(super) fn unreplicated_recovery(groups: &Groups) -> Option<ClusterMap> {
+    let replicated = groups.members_group().read_with(ClusterMap::cluster_epoch);
+    groups.map(|map| (map.cluster_epoch() > replicated).then(|| map.clone()))
 }
 
 fn may_begin(groups: &Groups, epoch: Epoch) -> bool {
@@ -129,12 +139,8 @@ impl EpochFollower {
             "a group has lost its majority: restarting it from this node's replica"
         );
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
-        // This node may have served clients under a recovered map, whose replica has never arrived. No epoch of that
-        // map must be used again. An earlier release could not read the record.
-        let newer = groups.map(|map| {
-            let is_newer = map.members_placement().epoch > old.epoch();
-            (is_newer && restart.protocol.is_some()).then(|| map.clone())
-        });
+        // An earlier release could not read the record.
+        let newer = unreplicated_recovery(groups).filter(|_| restart.protocol.is_some());
         let new = factory.restart_as_sole_voter(&old, restart, addr, newer, &factory.plan);
         install(&fence, restart.epoch, new.await);
     }

@@ -5,12 +5,14 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 use trandb_database::{cluster_admin::AdminError, protocol::CLUSTER_EPOCHS};
 use trandb_engine::ShardId;
 
 use super::{
-    epochs::begin_members_epoch,
+    epochs::{begin_members_epoch, unreplicated_recovery},
+    inquiries::fetch_map,
     quorum_loss::{
         ReplicaSummary, Survivors, choose_survivor, find_node, find_survivors, find_unaccounted,
         next_epoch,
@@ -162,11 +164,11 @@ impl ManualRecovery<'_> {
         }
         self.check_all_accounted(&survivors, &summaries)?;
         self.check_releases(&summaries)?;
+        self.wait_for_latest_recovery(survivor, &summaries).await?;
         let epoch = next_epoch(&survivors, &placement);
-        // Within one epoch a survivor continues from its replica, and not from a map that it has only heard of.
-        let own = self.groups.members_group();
-        let map = if survivor == self.groups.node && own.epoch() == placement.epoch {
-            own.read_with(Clone::clone)
+        let map = if survivor == self.groups.node {
+            unreplicated_recovery(self.groups)
+                .unwrap_or_else(|| self.groups.members_group().read_with(Clone::clone))
         } else {
             self.groups.map(Clone::clone)
         };
@@ -181,6 +183,33 @@ impl ManualRecovery<'_> {
             is_empty: false,
         });
         Ok(())
+    }
+
+    /// Waits until `survivor` knows each recovery that a node with a summary knows. Without a leader, every node fetches
+    /// the newest map of its peers.
+    async fn wait_for_latest_recovery(
+        &self,
+        survivor: NodeId,
+        summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+    ) -> Result<(), AdminError> {
+        let mut others = self.groups.other_holders();
+        others.retain(|to| summaries.contains_key(&to.node));
+        while Instant::now() < self.deadline {
+            let fetches = others.iter().map(async |to| {
+                let map = fetch_map(self.peers, to).await;
+                (to.node, map.map(|map| map.cluster_epoch()))
+            });
+            let mut epochs: BTreeMap<_, _> = join_all(fetches).await.into_iter().collect();
+            let own = self.groups.map(ClusterMap::cluster_epoch);
+            epochs.insert(self.groups.node, Some(own));
+            if epochs.values().all(Option::is_some)
+                && epochs.get(&survivor) == epochs.values().max()
+            {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(AdminError::Unknown)
     }
 
     /// Returns whether `survivor` has raised the protocol and restarted the members group.

@@ -60,6 +60,7 @@
 //! - A shard starts empty, or from a partial copy of its split, only if an operator has accepted that for this shard,
 //!   or if it is a child whose parent is undecided and still has all its keys. A release before version 13 does not tell
 //!   of partial copies.
+//! - A recovered map has every recovery that an answering node knows.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
 //! - A survivor that starts never replaces the replicas of a running majority ([`overtaken`]).
 //! - A node that the recovered map lacks keeps its outdated replicas. Any other node first keeps a checkpoint of them,

@@ -1,10 +1,10 @@
 //! Keeps a survivor that starts from overruling the nodes which have gone on without it.
 //!
 //! Dead nodes may return while all survivors are down. They cannot know of the recovery, so their majority serves
-//! clients. A survivor's map would then replace their replicas, and undo their writes. So a node that starts, and finds
-//! no other node that knows its last recovery, looks for such a majority. If there is one, the node is *overtaken*: it
-//! exits, and an operator chooses the side to keep. Nodes that the map lacks overtake nobody, because they keep their
-//! replicas when they exit.
+//! clients. A survivor's map would then replace their replicas, and undo their writes. So a node that starts while its
+//! recovered cluster has no leader looks for such a majority. If there is one, the node is *overtaken*: it exits, and
+//! an operator chooses the side to keep. Nodes that the map lacks overtake nobody, because they keep their replicas when
+//! they exit.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 
@@ -36,14 +36,26 @@ pub(in crate::node) async fn is_overtaken(
     (own, newest): (&ClusterMap, Option<&ClusterMap>),
     addresses: impl IntoIterator<Item = String>,
 ) -> bool {
-    if own.cluster_epoch() <= newest.map_or(Epoch::FIRST, ClusterMap::cluster_epoch) {
+    let epoch = own.cluster_epoch();
+    if epoch == Epoch::FIRST || newest.is_some_and(|map| map.cluster_epoch() > epoch) {
         return false;
     }
     // The previous release cannot read a handshake that names a recovery.
     let peers = &peers.without_history();
     let examined = addresses.into_iter().map(|addr| examine(peers, own, addr));
-    let summaries = join_all(examined).await.into_iter().flatten().collect();
-    serves_outdated_shard(own, &summaries)
+    let (mut informed, mut uninformed) = (BTreeMap::new(), BTreeMap::new());
+    for (node, theirs, replicas) in join_all(examined).await.into_iter().flatten() {
+        let side = if theirs >= epoch {
+            &mut informed
+        } else {
+            &mut uninformed
+        };
+        side.insert(node, replicas);
+    }
+    let is_led = summaries_of_group(&informed, GroupId::MEMBERS)
+        .iter()
+        .any(|(node, replica)| replica.leader == Some(*node));
+    !is_led && serves_outdated_shard(own, &uninformed)
 }
 
 fn serves_outdated_shard(
@@ -60,12 +72,13 @@ fn serves_outdated_shard(
     })
 }
 
-/// Fetches the id and the summaries of the node at `addr`, unless it has diverged from this node's `own` map.
+/// Fetches the id, the cluster's epoch and the summaries of the node at `addr`, unless it has diverged from the
+/// `own` map.
 async fn examine(
     peers: &Peers,
     own: &ClusterMap,
     addr: String,
-) -> Option<(NodeId, Vec<ReplicaSummary>)> {
+) -> Option<(NodeId, Epoch, Vec<ReplicaSummary>)> {
     let mut to = Address {
         node: NodeId::NONE,
         addr,
@@ -85,5 +98,5 @@ async fn examine(
         return None;
     }
     let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await?)?;
-    Some((node, replicas))
+    Some((node, theirs.cluster_epoch(), replicas))
 }
