@@ -1,11 +1,12 @@
 //! Nodes with data directories: crashes, and directories that a node must refuse.
 
-use std::{fs, process::Command};
+use std::{fs, process::Command, time::Duration};
 
 use trandb_integration_tests::{cluster::ProcessCluster, process::run_to_exit};
 
 use super::{
     availability::{cluster_status, read, write},
+    moments::client,
     writers::BackgroundWriters,
 };
 
@@ -119,4 +120,41 @@ async fn foreign_directories_are_refused() {
         let message = refusal(&flags).await;
         assert!(message.contains(cause), "{message}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_is_exported_and_starts_no_server() {
+    let mut cluster = ProcessCluster::start_on_disk(1, &["--shards=1"]).await;
+    let (client, hour) = (client(cluster.address(0)), Duration::from_hours(1));
+    client.put("bytes", vec![0xff]).await.expect("written");
+    client
+        .put("text", "\"é\n")
+        .ttl(hour)
+        .await
+        .expect("written");
+    let folder = tempfile::tempdir().expect("a folder");
+    let (directory, output) = (cluster.directory(0), folder.path().join("kept"));
+    let paths = [&directory, &output].map(|path| path.to_str().expect("UTF-8"));
+    let export = ["export", paths[0], paths[1]];
+    assert!(refusal(&export).await.contains("in use"));
+
+    cluster.kill(0);
+    let format = fs::read_to_string(directory.join("FORMAT")).expect("a file");
+    fs::write(directory.join("FORMAT"), format + "checkpoint yes\n").expect("written");
+    let message = refusal(&cluster.flags(0)).await;
+    assert!(message.contains("`trandb-server export`"), "{message}");
+    assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));
+    assert!(refusal(&export).await.contains("exists"));
+
+    let lines = fs::read_to_string(output.join("shard-0-epoch-1.jsonl")).expect("an export");
+    let records = lines.lines().map(|line| {
+        let (record, _) = trandb_common::export::parse(line.as_bytes()).expect(line);
+        let value = record.value.as_bytes().to_vec();
+        (record.key.to_string(), value, record.ttl.is_some())
+    });
+    let expected = [
+        ("bytes".to_owned(), vec![0xff], false),
+        ("text".to_owned(), "\"é\n".into(), true),
+    ];
+    assert_eq!(records.collect::<Vec<_>>(), expected);
 }

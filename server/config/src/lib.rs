@@ -125,13 +125,22 @@ impl CommandLine {
 }
 
 /// The subcommands.
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     /// Check whether the server is alive: exit code 0 if so, 1 otherwise
     ///
     /// In a container, the command finds the address of the container's server by itself. Outside a container, or if
     /// --listen is given, the command checks the listen address.
     Healthcheck,
+    /// Write the keys in a checkpoint, or in the data directory of a stopped node, to files for `trandb import`
+    ///
+    /// Each replica of a shard gets one file. The command needs no other node, and contacts none.
+    Export {
+        /// The checkpoint or the data directory
+        directory: std::path::PathBuf,
+        /// The folder for the files; no file is replaced
+        output: std::path::PathBuf,
+    },
 }
 
 /// The settings of the server.

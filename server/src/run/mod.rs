@@ -24,6 +24,7 @@ use trandb_local::{LocalShards, MemoryBudget, persistence};
 use trandb_server::{http::Layers, load::load, testing::Testing};
 use trandb_startup::{
     disk::{self, exit_on_failure},
+    export::export,
     health_check, identity, signals,
 };
 use trandb_storage::Fsync;
@@ -51,6 +52,7 @@ pub(super) fn main() -> ExitCode {
             let of_container = health_check::container_listen_address();
             health_check::check_liveness(of_container.unwrap_or(config.listen))
         }
+        (Some(Command::Export { directory, output }), _) => export(&directory, &output),
         (None, _) => run(config),
     };
     logging::flush();

@@ -3,6 +3,7 @@
 
 pub mod conversion;
 pub mod disk;
+pub mod export;
 pub mod following;
 pub mod health_check;
 pub mod identity;

@@ -89,7 +89,7 @@ mod resharding;
 pub mod testing;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};
-pub use disk::{FirstNode, LoadError, StoredNode};
+pub use disk::{FirstNode, LoadError, StoredNode, StoredReplica, read_replicas};
 pub use health::{
     problems::{NodeProblem, ProblemKind},
     status::{GroupStatus, MemberStatus, NodeStatus},
@@ -299,7 +299,7 @@ impl Node {
             ..
         } = joiner;
         let (cluster, name) = (plan.cluster, config.info.name.clone());
-        let me = history.identity(MemberId { cluster, node });
+        let me = MemberId { cluster, node };
         if stored.is_some() {
             // The fetch needs an identity. No request is answered before `member` is set.
             let _ = identity.assign(me);

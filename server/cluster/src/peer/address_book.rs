@@ -36,8 +36,6 @@ struct Entries {
     left_behind: BTreeMap<NodeId, BTreeSet<String>>,
     /// The only nodes that may be called; `None` for all.
     permitted: Option<BTreeSet<NodeId>>,
-    /// The only addresses to which connections are opened; `None` for all.
-    confined_to: Option<Vec<String>>,
 }
 
 /// A node in the cluster map.
@@ -138,17 +136,6 @@ impl AddressBook {
         for (node, addr) in addresses {
             left_behind.entry(node).or_default().insert(addr);
         }
-    }
-
-    /// Allows connections to these addresses only, or to all.
-    pub(crate) fn confine_to(&self, addresses: Option<Vec<String>>) {
-        self.write().confined_to = addresses;
-    }
-
-    /// Whether a connection to `addr` may be opened.
-    pub(super) fn may_connect(&self, addr: &String) -> bool {
-        let entries = self.read();
-        (entries.confined_to.as_ref()).is_none_or(|allowed| allowed.contains(addr))
     }
 
     /// Permits calls to these nodes only, beside bootstrap requests.

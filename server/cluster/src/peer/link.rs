@@ -486,10 +486,6 @@ impl LinkTask {
         name_error: &mut Option<TransportError>,
     ) -> Result<Connection, TransportError> {
         let addr = &self.to.addr;
-        if !self.addresses.may_connect(addr) {
-            let cause = "a server from a checkpoint calls only the addresses in --peers";
-            return Err(TransportError::Unreachable(cause.to_owned()));
-        }
         if let Some(hints) = &self.ip_hints
             && let Some(hint) = hints.resolve(addr, name_error.is_some())
         {

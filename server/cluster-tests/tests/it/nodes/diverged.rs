@@ -1,16 +1,17 @@
 //! Nodes that were recovered apart from each other. Neither side may change the data of the other.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::sleep;
 use trandb_cluster::{
     ids::{Epoch, NodeId},
-    node::ExitReason,
+    node::{ExitReason, StoredReplica, read_replicas},
 };
+use trandb_common::{Key, Value};
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
-use trandb_storage::{Fsync, disk::Disk as _};
+use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::Disk as _};
 
-use super::cluster::{Cluster, SHARD, name, value, within};
+use super::cluster::{Cluster, SHARD, key, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -261,19 +262,9 @@ async fn checkpoint_keeps_the_writes_of_nodes_that_were_declared_dead() {
         .await;
         assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
 
-        let kept = start_checkpoint(&mut cluster, SECOND).await;
-        cluster
-            .recover(kept, &[FIRST, BYSTANDER])
-            .await
-            .expect("recovered");
-        for (at, text) in [(kept, "second"), (SECOND, "first")] {
-            assert_eq!(
-                cluster.read(at, "k").await.value,
-                value(text),
-                "variant {variant}"
-            );
-        }
-        cluster.crash(&[FIRST, BYSTANDER, SECOND, kept]);
+        let kept = read_checkpoint(&cluster, SECOND);
+        assert_eq!(kept, [(key("k"), value("second"))], "variant {variant}");
+        cluster.crash(&[FIRST, BYSTANDER, SECOND]);
     }
 }
 
@@ -473,29 +464,6 @@ async fn survivor_does_not_start_beside_a_majority_and_its_own_new_node() {
     assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
 }
 
-/// The checkpoint's log ends with the address of a node that has joined lately.
-#[tokio::test(start_paused = true)]
-async fn server_from_a_checkpoint_leaves_the_running_cluster_alone() {
-    let (mut cluster, survivor, dead) = recover_a_shard_alone(Fsync::Always).await;
-    let (returned, added) = (dead[0], cluster.add());
-    cluster.join(added).await;
-    cluster.join(returned).await;
-    let has_checkpoint = || cluster.disk(returned).open("checkpoints/1/FORMAT").is_ok();
-    within(30, "it keeps a checkpoint", has_checkpoint).await;
-    cluster.crash(&[returned]);
-
-    let kept = start_checkpoint(&mut cluster, returned).await;
-    let others: Vec<_> = (0..=added).filter(|at| *at != returned).collect();
-    // The server learns of the added node only in its first recovery, which then asks for that node.
-    let first = cluster.recover(kept, &others[..others.len() - 1]).await;
-    assert!(first.is_err(), "it has reached the added node");
-    cluster.recover(kept, &others).await.expect("recovered");
-    sleep(Duration::from_secs(10)).await;
-    for (at, text) in [(kept, "common"), (survivor, "recovered")] {
-        assert_eq!(cluster.read(at, "k").await.value, value(text));
-    }
-}
-
 /// Recovers the shard of five nodes, and then changes its key. Returns the survivor and the dead nodes.
 async fn recover_a_shard_alone(fsync: Fsync) -> (Cluster, usize, Vec<usize>) {
     let mut cluster = Cluster::new(5).on_disks(fsync).run().await;
@@ -512,15 +480,15 @@ async fn recover_a_shard_alone(fsync: Fsync) -> (Cluster, usize, Vec<usize>) {
     (cluster, survivor, dead)
 }
 
-/// Starts a server from the first checkpoint of a machine, as the manual says. Returns its machine.
-async fn start_checkpoint(cluster: &mut Cluster, of: usize) -> usize {
-    let (kept, checkpoint) = (
-        cluster.copy(of),
-        cluster.disk(of).duplicate_folder("checkpoints/1"),
-    );
-    let machine = &mut cluster.machines[kept];
-    "kept:8081".clone_into(&mut machine.config.info.peer_addr);
-    (machine.disk, machine.config.seeds) = (Some(checkpoint), vec!["kept:8081".to_owned()]);
-    cluster.join(kept).await;
-    kept
+/// Returns the keys and values of all replicas in the first checkpoint of a machine.
+fn read_checkpoint(cluster: &Cluster, of: usize) -> Vec<(Key, Value)> {
+    let checkpoint = cluster.disk(of).duplicate_folder("checkpoints/1");
+    let directory = DataDir::on_disk(Arc::new(checkpoint)).expect("a directory");
+    let options = JournalOptions {
+        driver: JournalDriver::Owner,
+        ..JournalOptions::default()
+    };
+    let replicas = read_replicas(&directory, options).expect("a whole checkpoint");
+    let rows = replicas.iter().flat_map(StoredReplica::rows);
+    rows.map(|row| (row.key, row.found.value)).collect()
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io};
 
 use trandb_storage::DataDir;
 
-use crate::{cluster_map::ClusterMap, ids::NodeId, node::config::Config, peer::MemberId};
+use crate::{cluster_map::ClusterMap, ids::NodeId, node::config::Config};
 
 /// The property with the later addresses of the node, the oldest first.
 const MOVED_TO: &str = "moved-to";
@@ -26,8 +26,6 @@ pub(in crate::node) struct AddressHistory {
     later: Vec<String>,
     /// The addresses of the other nodes before the whole cluster moved. Has none of the seeds.
     pub(in crate::node) left_behind: BTreeSet<(NodeId, String)>,
-    /// The only addresses that the node may call, if it has started from a checkpoint. Its cluster still runs.
-    pub(in crate::node) confined_to: Option<Vec<String>>,
 }
 
 impl AddressHistory {
@@ -37,7 +35,6 @@ impl AddressHistory {
             first,
             later: Vec::new(),
             left_behind: BTreeSet::new(),
-            confined_to: None,
         }
     }
 
@@ -75,7 +72,6 @@ impl AddressHistory {
             directory.set_property(MOVED_TO, &history.later.join(" "))?;
         }
         (history.left_behind).retain(|(_, addr)| !seeds.contains(addr));
-        history.confined_to = directory.is_checkpoint().then(|| seeds.clone());
         Ok(history)
     }
 
@@ -92,22 +88,12 @@ impl AddressHistory {
             first,
             later: words(MOVED_TO),
             left_behind: left_behind.collect(),
-            confined_to: None,
         }
     }
 
     /// The address of this node in `map`; its first one if the map does not have the node.
     pub(in crate::node) fn listed<'a>(&'a self, map: &'a ClusterMap, me: NodeId) -> &'a str {
         map.info(me).map_or(&self.first, |info| &info.peer_addr)
-    }
-
-    /// The identity of `member` in handshakes. Servers from checkpoints form a cluster of their own, so the running
-    /// cluster takes nothing from them, whatever their addresses are.
-    pub(in crate::node) fn identity(&self, mut member: MemberId) -> MemberId {
-        if self.confined_to.is_some() {
-            member.cluster.0 = !member.cluster.0;
-        }
-        member
     }
 
     /// Whether the node has ever started at `addr` from this directory.

@@ -64,6 +64,26 @@ pub enum LoadError {
         /// The directory.
         path: String,
     },
+    /// The directory is an earlier state of a node, whose cluster still runs.
+    #[error(
+        "{path} is a checkpoint, from which no server starts: read its keys with `trandb-server export`"
+    )]
+    Checkpoint {
+        /// The directory.
+        path: String,
+    },
+}
+
+impl LoadError {
+    pub(super) fn of_replay(error: ReplayError, directory: &DataDir) -> Self {
+        match error {
+            ReplayError::Disk(error) => Self::Disk(error),
+            ReplayError::Record(cause) => Self::Record {
+                path: directory.path(),
+                cause,
+            },
+        }
+    }
 }
 
 /// The content of a node's data directory.
@@ -93,13 +113,10 @@ impl StoredNode {
         config: &Config,
     ) -> Result<Self, LoadError> {
         let path = directory.path();
-        let in_directory = |error| match error {
-            ReplayError::Disk(error) => LoadError::Disk(error),
-            ReplayError::Record(cause) => LoadError::Record {
-                path: path.clone(),
-                cause,
-            },
-        };
+        if directory.is_checkpoint() {
+            return Err(LoadError::Checkpoint { path });
+        }
+        let in_directory = |error| LoadError::of_replay(error, directory);
         let (journal, recovery) = Journal::open(directory, options)?;
         let journal = Arc::new(journal);
         let file = NodeFile::load(&recovery).map_err(in_directory)?;
@@ -252,7 +269,11 @@ impl StoredGroups {
         Ok(self.shards.get_mut(usize::from(shard)))
     }
 
-    fn replay(&mut self, mut recovery: Recovery, plan: &BootstrapPlan) -> Result<(), ReplayError> {
+    pub(super) fn replay(
+        &mut self,
+        mut recovery: Recovery,
+        plan: &BootstrapPlan,
+    ) -> Result<(), ReplayError> {
         let streams = recovery.snapshots().into_iter();
         for stream in streams.filter(|stream| *stream != NODE_STREAM) {
             let file = recovery.open_snapshot(stream)?;

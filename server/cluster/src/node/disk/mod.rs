@@ -15,11 +15,13 @@ mod addresses;
 mod first_node;
 mod load;
 mod node_file;
+mod replicas;
 
 pub(super) use addresses::AddressHistory;
 pub use first_node::FirstNode;
 pub(super) use load::StoredGroups;
 pub use load::{LoadError, StoredNode};
+pub use replicas::{StoredReplica, read_replicas};
 
 /// The property of a node's directory that says whether acknowledged entries may be unsynced.
 const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;

@@ -13,7 +13,6 @@
 //! | the original runs | A peer first calls the address that it knows, and refuses the announcement if the node answers there. The copy exits. Until then it calls only peers that have accepted it. |
 //! | the copy has taken over, and the original returns | The map has an address that the original's directory never had. The original exits. |
 //! | a whole cluster is copied | A node whose seeds have all changed never calls the [earlier addresses](AddressHistory::left_behind). |
-//! | a checkpoint is started | The node calls [only its seeds](AddressHistory::confined_to). |
 //!
 //! A node cannot tell an unreachable original from one that has ended.
 
@@ -140,7 +139,6 @@ pub(crate) fn prepare(
         book.permit_only(BTreeSet::new());
     }
     book.leave_behind(history.left_behind.clone());
-    book.confine_to(history.confined_to.clone());
     let others = map.addresses().filter(|to| to.node != me);
     let (left_behind, callable): (Vec<_>, Vec<_>) =
         others.partition(|to| history.left_behind.contains(&(to.node, to.addr.clone())));
