@@ -117,8 +117,14 @@ fn node_info(machine: usize) -> NodeInfo {
 }
 
 async fn write_journal(journal: Arc<Journal>) {
+    let mut synced_at = Instant::now();
     while journal.step().is_ok() {
         sleep(POLL_INTERVAL).await;
+        if journal.options().fsync == Fsync::EverySecond && synced_at.elapsed().as_secs() >= 1 {
+            synced_at = Instant::now();
+            // The first poll asks the next step for the sync.
+            let _ = journal.sync_to(journal.end()).now_or_never();
+        }
     }
 }
 
