@@ -136,6 +136,60 @@ async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
     }
 }
 
+/// The survivor cannot count their majority: it cannot call a moved node, and an automatic recovery at version 12 leaves
+/// the shard in the survivor's own epoch.
+#[tokio::test(start_paused = true)]
+async fn survivor_does_not_start_beside_a_leader_of_the_dead_nodes() {
+    for (fsync, version) in [
+        (Fsync::Always, SUPPORTED.newest),
+        (Fsync::EverySecond, SUPPORTED.oldest),
+    ] {
+        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+        let mut cluster = cluster.on_disks(fsync).run().await;
+        cluster.crash(&[BYSTANDER, SECOND]);
+        go_on_alone(&cluster, FIRST, "first").await;
+        cluster.crash(&[FIRST]);
+        if fsync == Fsync::Always {
+            "moved:8081".clone_into(&mut cluster.machines[BYSTANDER].config.info.peer_addr);
+        }
+        cluster.join(BYSTANDER).await;
+        cluster.join(SECOND).await;
+        if fsync == Fsync::EverySecond {
+            let new = cluster.add();
+            cluster.machines[new].config.info.name = name(FIRST);
+            cluster.join(new).await;
+        }
+        cluster.write(SECOND, "k", "second").await;
+
+        cluster.start(FIRST);
+        sleep(Duration::from_secs(4)).await;
+        assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
+        assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_nodes_with_a_leader_find_a_moved_survivor_among_their_seeds() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[FIRST, BYSTANDER, SECOND]);
+    let moved = "moved:8081".to_owned();
+    let config = &mut cluster.machines[FIRST].config;
+    (config.info.peer_addr, config.seeds) = (moved.clone(), vec![moved.clone()]);
+    cluster.join(FIRST).await;
+    go_on_alone(&cluster, FIRST, "first").await;
+    cluster.network.isolate(&[FIRST]);
+    for at in [BYSTANDER, SECOND] {
+        cluster.machines[at].config.seeds[FIRST].clone_from(&moved);
+        cluster.join(at).await;
+    }
+    cluster.write(SECOND, "k", "second").await;
+    sleep(Duration::from_secs(5)).await;
+
+    cluster.network.heal();
+    sleep(Duration::from_secs(8)).await;
+    assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
+}
+
 /// One dead node alone serves nothing, and removed nodes keep their replicas.
 #[tokio::test(start_paused = true)]
 async fn survivor_starts_if_it_would_replace_no_running_majority() {

@@ -174,8 +174,8 @@ impl Prober {
     /// Fetches the newest cluster map if the members group may no longer send its changes here.
     async fn update_map(&self, mut probes: Vec<Probe>) {
         let has_leader = self.groups.members_group().status().leader_is_active;
-        // Without a leader the map may name only members that are gone.
-        if !has_leader {
+        // The map may name only members that are gone, or a silent member may have been recovered at a seed's address.
+        if !has_leader || probes.iter().any(|probe| probe.health.is_none()) {
             probes.extend(self.probe(self.seeds_outside_map()).await);
         }
         let revision = self.groups.map(ClusterMap::revision);

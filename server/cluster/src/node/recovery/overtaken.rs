@@ -29,7 +29,7 @@ use crate::{
     transport::{Address, Request},
 };
 
-/// Whether the nodes at `addresses` have gone on with a shard that this node's `own` map has outdated. `newest` is the
+/// Whether the nodes at `addresses` have gone on with a group that this node's `own` map has outdated. `newest` is the
 /// newest map of the nodes that have responded at the start.
 pub(in crate::node) async fn is_overtaken(
     peers: &Peers,
@@ -55,19 +55,25 @@ pub(in crate::node) async fn is_overtaken(
     let is_led = summaries_of_group(&informed, GroupId::MEMBERS)
         .iter()
         .any(|(node, replica)| replica.leader == Some(*node));
-    !is_led && serves_outdated_shard(own, &uninformed)
+    !is_led && runs_outdated_group(own, &uninformed)
 }
 
-fn serves_outdated_shard(
+/// Whether a group runs in an epoch that the `own` map has ended. Its leader proves a majority of any nodes, also of
+/// those that this node cannot call.
+fn runs_outdated_group(
     own: &ClusterMap,
     summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
 ) -> bool {
-    (0..SHARDS_MAX).map(ShardId).any(|shard| {
-        let replicas = summaries_of_group(summaries, GroupId::of_shard(shard));
+    let shards = (0..SHARDS_MAX).map(ShardId);
+    let shards = shards.map(|shard| (GroupId::of_shard(shard), own.shard_epoch(shard)));
+    let mut groups = shards.chain([(GroupId::MEMBERS, own.members_placement().epoch)]);
+    groups.any(|(group, epoch)| {
+        let replicas = summaries_of_group(summaries, group);
         replicas.iter().any(|(node, replica)| {
-            let is_outdated = replica.epoch < own.shard_epoch(shard) && !replica.voters.is_empty();
+            let is_outdated = replica.epoch < epoch && !replica.voters.is_empty();
             let would_be_replaced = is_outdated && own.info(*node).is_some();
-            would_be_replaced && has_majority(replica, &replicas, |voter| !voter.abstains)
+            let could_elect = has_majority(replica, &replicas, |voter| !voter.abstains);
+            would_be_replaced && (could_elect || replica.leader.is_some())
         })
     })
 }
