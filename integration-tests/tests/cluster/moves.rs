@@ -90,7 +90,10 @@ async fn removed_node_stays_out_at_a_new_address() {
     cluster.update_peers();
     (0..3).for_each(|number| cluster.start_node(number));
     let (status, log) = cluster.wait_for_exit(2).await;
-    assert!(status.success() && log.contains("was removed"), "{log}");
+    assert!(
+        status.success() && log.contains("removed from the cluster"),
+        "{log}"
+    );
     assert_goes_on(&cluster, &[0, 1]).await;
 }
 
