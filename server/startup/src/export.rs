@@ -9,10 +9,12 @@ use std::{
 use anyhow::{Context as _, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
-use trandb_cluster::node::{StoredReplica, read_replicas};
+use trandb_cluster::node::read_replicas;
+use trandb_engine::RangeRow;
 use trandb_storage::{DataDir, JournalOptions};
 
-/// Writes one export for each replica in `directory` into the folder `output`, and prints its name.
+/// Writes one export for each replica in `directory` into the folder `output`, and prints its name. Writes in doubt
+/// get a file of their own.
 pub fn export(directory: &Path, output: &Path) -> anyhow::Result<()> {
     let name = directory.display();
     // Opening would create a directory.
@@ -29,22 +31,30 @@ pub fn export(directory: &Path, output: &Path) -> anyhow::Result<()> {
     ensure!(!replicas.is_empty(), "{name} has no replica of a shard");
     fs::create_dir_all(output).with_context(|| format!("cannot create {}", output.display()))?;
     for replica in replicas {
-        let (shard, epoch) = (replica.shard.0, replica.epoch.0);
-        let path = output.join(format!("shard-{shard}-epoch-{epoch}.jsonl"));
-        let context = || format!("cannot write {}", path.display());
-        let file = File::create_new(&path).with_context(context)?;
-        let written = write_rows(&replica, &file).inspect_err(|_| drop(fs::remove_file(&path)));
-        let keys = written.with_context(context)?;
-        // Standard output may be closed.
-        let _ = writeln!(io::stdout(), "{keys} keys in {}", path.display());
+        let stem = format!("shard-{}-epoch-{}", replica.shard.0, replica.epoch.0);
+        write_file(&output.join(format!("{stem}.jsonl")), replica.rows())?;
+        let in_doubt = replica.into_rows_in_doubt();
+        if !in_doubt.is_empty() {
+            write_file(&output.join(format!("{stem}-in-doubt.jsonl")), in_doubt)?;
+        }
     }
     Ok(())
 }
 
+fn write_file(path: &Path, rows: impl IntoIterator<Item = RangeRow>) -> anyhow::Result<()> {
+    let context = || format!("cannot write {}", path.display());
+    let file = File::create_new(path).with_context(context)?;
+    let written = write_rows(rows, &file).inspect_err(|_| drop(fs::remove_file(path)));
+    let keys = written.with_context(context)?;
+    // Standard output may be closed.
+    let _ = writeln!(io::stdout(), "{keys} keys in {}", path.display());
+    Ok(())
+}
+
 /// Returns the number of keys, once they are on the disk.
-fn write_rows(replica: &StoredReplica, file: &File) -> io::Result<usize> {
+fn write_rows(rows: impl IntoIterator<Item = RangeRow>, file: &File) -> io::Result<usize> {
     let (mut lines, mut keys) = (BufWriter::new(file), 0);
-    for row in replica.rows() {
+    for row in rows {
         let value = row.found.value.as_bytes();
         let mut record = match str::from_utf8(value) {
             Ok(text) => json!({ "key": row.key, "text": text }),

@@ -16,7 +16,7 @@ use trandb_common::{Key, Version, predicate::Predicates};
 use super::{Shard, take_per_shard};
 use crate::{
     AttemptId, Blocker, Check, Decision, Extension, FailedCheck, Finalize, InDoubtAttempt,
-    LockMode, LockRequest, LogTime, Prepare, Refusal, Reply, ReplyExtension, Ticket,
+    LockMode, LockRequest, LogTime, Mutation, Prepare, Refusal, Reply, ReplyExtension, Ticket,
     TransactionOps,
     changes::change_log::RecordKind,
     commands::command::{failed_check, read_bytes},
@@ -185,6 +185,12 @@ impl Shard {
     pub fn queued_tickets(&self) -> Vec<Ticket> {
         let requests = self.lock_queue.requests();
         requests.map(|(request, _)| request.ticket).collect()
+    }
+
+    /// The keys that the prepared, undecided attempts write.
+    pub fn prepared_keys(&self) -> impl Iterator<Item = &Key> {
+        let (prepared, _) = self.attempts.prepared_and_finalized();
+        prepared.flat_map(|it| &it.writes).map(Mutation::key)
     }
 
     /// The number of prepared, undecided attempts.

@@ -29,7 +29,7 @@ use trandb_cluster::{
     group::Settings,
     node::{
         AdminError, Config, ExitReason, GroupStatus, Node, NodeStatus, RecoveredGroup,
-        RecoveryMode, RequestError, Router, StoredNode,
+        RecoveryMode, RequestError, Router, StoredNode, StoredReplica, read_replicas,
     },
 };
 
@@ -105,6 +105,17 @@ pub(super) fn put(name: &str, text: &str) -> Command {
         value: value(text),
         condition: Condition::default(),
     }
+}
+
+/// Loads the replicas on the disk of a node that does not run.
+pub(super) fn read_directory(disk: SimulatedDisk) -> Vec<StoredReplica> {
+    let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
+    let options = JournalOptions {
+        segment_bytes: SEGMENT_BYTES,
+        driver: JournalDriver::Owner,
+        ..JournalOptions::default()
+    };
+    read_replicas(&directory, options).expect("a whole directory")
 }
 
 fn node_info(machine: usize) -> NodeInfo {

@@ -11,7 +11,7 @@ use trandb_engine::{
 };
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, SHARD, after, key, value, within};
+use super::cluster::{Cluster, SHARD, after, key, read_directory, value, within};
 
 const CHILD: ShardId = ShardId(1);
 
@@ -86,6 +86,28 @@ async fn no_transaction_waits_for_an_undone_shard() {
     })
     .await;
     assert_eq!(database.get(&key("prepared 2")).await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn export_has_every_prepared_write() {
+    let cluster = Cluster::new(1).with_shards(2, 1);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    let now = cluster.node(0).clock().now();
+    for (shard, command) in [
+        (CHILD, prepare(1, SHARD, now)),
+        (CHILD, prepare(2, SHARD, now)),
+        (SHARD, commit(1, CHILD, now)),
+    ] {
+        let reply = cluster.router(0).execute(shard, &command, after(1)).await;
+        let _ = reply.expect("a leader");
+    }
+    cluster.crash(&[0]);
+    let participant = read_directory(cluster.disk(0).clone()).remove(1);
+    let committed: Vec<_> = participant.rows().map(|row| row.key).collect();
+    assert_eq!(committed, [key("prepared 1")]);
+    let in_doubt = participant.into_rows_in_doubt().into_iter();
+    let in_doubt: Vec<_> = in_doubt.map(|row| row.key).collect();
+    assert_eq!(in_doubt, [key("prepared 2")]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,11 @@
 //! Reads the keys in a node's directory without starting the node. The cluster map plays no part, so the replicas may
 //! be from before a recovery or a split.
 
-use std::mem;
+use std::{collections::BTreeSet, mem};
 
 use trandb_engine::{
-    ListQuery, Query, QueryReply, RangeRow, SessionQuery, SessionReply, Shard, ShardId,
+    AttemptId, Command, Decision, Finalize, ListQuery, Query, QueryReply, RangeRow, SessionQuery,
+    SessionReply, Shard, ShardId,
 };
 use trandb_storage::{DataDir, Journal, JournalOptions};
 
@@ -24,7 +25,7 @@ pub struct StoredReplica {
 }
 
 impl StoredReplica {
-    /// The keys at the time of the replica's last command, without writes that are only prepared. A key of a session has
+    /// The keys at the time of the replica's last command, without the writes that are in doubt. A key of a session has
     /// at most the session's time to live.
     pub fn rows(&self) -> impl Iterator<Item = RangeRow> {
         let now = self.state.clock();
@@ -43,9 +44,32 @@ impl StoredReplica {
             Some(RangeRow { ttl, ..row })
         })
     }
+
+    /// The values of the prepared transactions that no replica in the directory knows to be committed. Any of them may
+    /// have been acknowledged.
+    pub fn into_rows_in_doubt(mut self) -> Vec<RangeRow> {
+        let keys: BTreeSet<_> = self.state.prepared_keys().cloned().collect();
+        self.commit_prepared(|_| true);
+        self.rows().filter(|row| keys.contains(&row.key)).collect()
+    }
+
+    fn commit_prepared(&mut self, is_committed: impl Fn(AttemptId) -> bool) {
+        let now = self.state.clock();
+        for prepared in self.state.in_doubt(now, usize::MAX) {
+            if is_committed(prepared.attempt) {
+                let _ = self.state.apply(&Command::Finalize(Finalize {
+                    attempt: prepared.attempt,
+                    decision: Decision::Commit,
+                    expires: prepared.expires,
+                    now,
+                }));
+            }
+        }
+    }
 }
 
-/// Loads all replicas of shards from the directory of a node. Blocks for the disk.
+/// Loads all replicas of shards from the directory of a node, and finalizes the commits that they know. Blocks for the
+/// disk.
 pub fn read_replicas(
     directory: &DataDir,
     options: JournalOptions,
@@ -75,5 +99,14 @@ pub fn read_replicas(
             state,
         })
     });
-    Ok(replicas.collect())
+    let mut replicas: Vec<_> = replicas.collect();
+    let committed: BTreeSet<_> = replicas
+        .iter()
+        .flat_map(|home| home.state.unfinalized(home.state.clock(), usize::MAX))
+        .map(|commit| commit.attempt)
+        .collect();
+    for replica in &mut replicas {
+        replica.commit_prepared(|attempt| committed.contains(&attempt));
+    }
+    Ok(replicas)
 }
