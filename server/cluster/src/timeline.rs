@@ -8,6 +8,9 @@
 //! An operator's recovery counts even if it restarts no group. The nodes may be a majority that was declared dead, and
 //! has outlived its survivor. That survivor must not overrule them when it returns.
 //!
+//! A caller names its recoveries only from protocol version 13 on. So a node also takes the messages of shards only from
+//! callers in its own timeline.
+//!
 //! Tests: here, and `nodes/diverged.rs` of `cluster-tests`.
 
 use std::collections::BTreeMap;
@@ -51,9 +54,20 @@ pub struct History {
     pub(crate) present: TimelinePoint,
     /// The last point of each earlier timeline, the oldest first.
     pub(crate) ended: Vec<TimelinePoint>,
+    /// Whether all members can read a point in a handshake.
+    pub(crate) is_announced: bool,
 }
 
 impl History {
+    /// The point that a node names when it calls another one.
+    pub(crate) fn announced(&self) -> TimelinePoint {
+        if self.is_announced {
+            self.present
+        } else {
+            TimelinePoint::default()
+        }
+    }
+
     /// Whether a node at `point` is in this timeline, or knows only recoveries that led to it.
     pub(crate) fn includes(&self, point: TimelinePoint) -> bool {
         let leads_to =
@@ -143,11 +157,12 @@ impl Timelines {
     }
 
     /// The history up to this `epoch` of the cluster.
-    pub(crate) fn history(&self, epoch: Epoch) -> History {
+    pub(crate) fn history(&self, epoch: Epoch, is_announced: bool) -> History {
         let timeline = self.present;
         History {
             present: TimelinePoint { timeline, epoch },
             ended: self.ended.clone(),
+            is_announced,
         }
     }
 }

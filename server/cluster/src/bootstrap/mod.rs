@@ -80,7 +80,7 @@ use trandb_engine::LogTime;
 
 use crate::{
     cluster_map::Registration,
-    ids::{ClusterId, GroupId, NodeId},
+    ids::{ClusterId, Epoch, GroupId, NodeId},
     node_health::{HealthReport, NodeHealth, Obstacles, Transfer},
 };
 
@@ -191,6 +191,9 @@ pub enum BootstrapResponse {
         BTreeMap<GroupId, Transfer>,
         Option<u64>,
     ),
+    /// To `Identify`: the receiver is starting from a directory with this epoch of the cluster. An earlier release cannot
+    /// read it, which has the effect of `TryAgain`.
+    Restarting(Epoch),
 }
 
 /// A node that belongs to no cluster yet.

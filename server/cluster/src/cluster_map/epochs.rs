@@ -38,14 +38,14 @@ impl ClusterMap {
         MapReply::Ack
     }
 
-    /// The recoveries that have led to this map. It is empty before [version 13](CLUSTER_EPOCHS), whose nodes could not
-    /// read it.
+    /// The recoveries that have led to this map.
     pub fn history(&self) -> History {
         let epoch = self.cluster_epoch();
-        if self.protocol < CLUSTER_EPOCHS || epoch == Epoch::FIRST {
+        if epoch == Epoch::FIRST {
             return History::default();
         }
-        self.timelines.history(epoch)
+        self.timelines
+            .history(epoch, self.protocol >= CLUSTER_EPOCHS)
     }
 
     /// The epoch of the members group after its last recovery before [version 13](CLUSTER_EPOCHS), if there was one.

@@ -621,7 +621,7 @@ impl StateMachine for ClusterMap {
             MapCommand::RecordShards(_)
             | MapCommand::RecordShardsWithout(..)
             | MapCommand::RecordPartitionedShards(..)
-                if self.history().present.has_recovery() =>
+                if self.history().announced().has_recovery() =>
             {
                 MapReply::Invalid
             }

@@ -287,6 +287,7 @@ impl Node {
             plan,
             node,
             responders,
+            start_lock,
         }) = joiner.run().await
         else {
             return;
@@ -340,6 +341,7 @@ impl Node {
         // No other task sets these.
         let _ = self.member.set(member);
         let _ = identity.assign(me);
+        drop(start_lock);
         if self.lifecycle.must_exit() {
             return;
         }

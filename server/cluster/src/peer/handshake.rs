@@ -74,10 +74,10 @@ impl Identity {
         self.history.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes over the history of a map, if that has a later recovery.
+    /// Takes over the history of a map, if that has a later recovery or begins to announce it.
     pub(crate) fn advance_history(&self, history: History) {
         let mut own = self.history.write().unwrap_or_else(PoisonError::into_inner);
-        if history.present.epoch > own.present.epoch {
+        if (history.present.epoch, history.is_announced) > (own.present.epoch, own.is_announced) {
             *own = history;
         }
     }

@@ -513,7 +513,7 @@ impl LinkTask {
             .map_err(|error| unreachable(error.to_string()))?;
         let (reader, writer) = split(stream);
         let mut connection = (Reader::new(reader), writer);
-        let point = self.identity.history().present;
+        let point = self.identity.history().announced();
         let hello = handshake::new_hello(self.me, self.to.node, point);
         match exchange(&mut connection, Message::Hello(hello), "Hello").await? {
             Message::Hello(response) => {

@@ -302,6 +302,12 @@ impl<H: Handler> IncomingConnection<H> {
 
     fn check_request(&self, to: NodeId, request: &Request) -> Result<(), Refusal> {
         handshake::check_request(self.identity.get(), self.peer_kind, to, request.group)?;
+        // Another timeline may use the same epoch for other data. The caller connects again when it enters this one.
+        if request.group.shard().is_some()
+            && self.hello.point.timeline != self.identity.history().present.timeline
+        {
+            return Err(Refusal::Busy);
+        }
         if self.draining {
             return Err(Refusal::ShuttingDown);
         }

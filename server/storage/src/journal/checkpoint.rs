@@ -81,8 +81,10 @@ impl Checkpoint {
         let disk = self.shared.disk();
         let folder = next_folder(disk)?;
         clear(disk, &folder)?;
-        if 2 * self.parts.iter().map(|part| part.bytes).sum::<u64>() > disk.free_bytes()? {
-            return Err(io::ErrorKind::StorageFull.into());
+        let needed = 2 * self.parts.iter().map(|part| part.bytes).sum::<u64>();
+        if needed > disk.free_bytes()? {
+            let message = format!("less than {} MiB are free", needed.div_ceil(1 << 20));
+            return Err(io::Error::new(io::ErrorKind::StorageFull, message));
         }
         if let Err(error) = self
             .parts

@@ -1,17 +1,16 @@
 //! Nodes that were recovered apart from each other. Neither side may change the data of the other.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use tokio::time::sleep;
 use trandb_cluster::{
     ids::{Epoch, NodeId},
-    node::{ExitReason, StoredReplica, read_replicas},
+    node::ExitReason,
 };
-use trandb_common::{Key, Value};
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
-use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::Disk as _};
+use trandb_storage::{Fsync, disk::Disk as _};
 
-use super::cluster::{Cluster, SHARD, key, name, value, within};
+use super::cluster::{Cluster, SHARD, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -136,36 +135,22 @@ async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
     }
 }
 
-/// The survivor cannot count their majority: it cannot call a moved node, and an automatic recovery at version 12 leaves
-/// the shard in the survivor's own epoch.
+/// The survivor cannot count their majority, because it cannot call a moved node.
 #[tokio::test(start_paused = true)]
 async fn survivor_does_not_start_beside_a_leader_of_the_dead_nodes() {
-    for (fsync, version) in [
-        (Fsync::Always, SUPPORTED.newest),
-        (Fsync::EverySecond, SUPPORTED.oldest),
-    ] {
-        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
-        let mut cluster = cluster.on_disks(fsync).run().await;
-        cluster.crash(&[BYSTANDER, SECOND]);
-        go_on_alone(&cluster, FIRST, "first").await;
-        cluster.crash(&[FIRST]);
-        if fsync == Fsync::Always {
-            "moved:8081".clone_into(&mut cluster.machines[BYSTANDER].config.info.peer_addr);
-        }
-        cluster.join(BYSTANDER).await;
-        cluster.join(SECOND).await;
-        if fsync == Fsync::EverySecond {
-            let new = cluster.add();
-            cluster.machines[new].config.info.name = name(FIRST);
-            cluster.join(new).await;
-        }
-        cluster.write(SECOND, "k", "second").await;
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[BYSTANDER, SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    cluster.crash(&[FIRST]);
+    "moved:8081".clone_into(&mut cluster.machines[BYSTANDER].config.info.peer_addr);
+    cluster.join(BYSTANDER).await;
+    cluster.join(SECOND).await;
+    cluster.write(SECOND, "k", "second").await;
 
-        cluster.start(FIRST);
-        sleep(Duration::from_secs(4)).await;
-        assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
-        assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
-    }
+    cluster.start(FIRST);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
+    assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -283,43 +268,6 @@ async fn dead_nodes_begin_no_recovery_of_their_own() {
     cluster.network.heal();
     let cluster = cluster.run().await;
     assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
-}
-
-/// Two nodes go on although they were declared dead. However they meet the recovered cluster, neither side loses a write.
-#[tokio::test(start_paused = true)]
-async fn checkpoint_keeps_the_writes_of_nodes_that_were_declared_dead() {
-    for variant in 0..8 {
-        let [restarts, is_removed, is_lazy] = [1, 2, 4].map(|bit| variant & bit != 0);
-        let fsync = if is_lazy {
-            Fsync::EverySecond
-        } else {
-            Fsync::Always
-        };
-        let mut cluster = Cluster::new(3).on_disks(fsync).run().await;
-        cluster.network.isolate(&[FIRST]);
-        go_on_alone(&cluster, FIRST, "first").await;
-        cluster.write(SECOND, "k", "second").await;
-        sleep(Duration::from_secs(2)).await;
-        if restarts {
-            cluster.stop(BYSTANDER).await;
-            cluster.stop(SECOND).await;
-        }
-        if is_removed {
-            cluster.remove(FIRST, BYSTANDER).await;
-        }
-        cluster.network.heal();
-        cluster.start_all();
-        let epoch = |at| cluster.node(at).replica(SHARD, |status, _| status.epoch);
-        within(20, "the replica is replaced", || {
-            epoch(SECOND) == epoch(FIRST)
-        })
-        .await;
-        assert_eq!(cluster.read(SECOND, "k").await.value, value("first"));
-
-        let kept = read_checkpoint(&cluster, SECOND);
-        assert_eq!(kept, [(key("k"), value("second"))], "variant {variant}");
-        cluster.crash(&[FIRST, BYSTANDER, SECOND]);
-    }
 }
 
 /// The dead nodes learn of their removal while they run, or at a start.
@@ -532,17 +480,4 @@ async fn recover_a_shard_alone(fsync: Fsync) -> (Cluster, usize, Vec<usize>) {
     cluster.recover(survivor, &dead).await.expect("recovered");
     cluster.write(survivor, "k", "recovered").await;
     (cluster, survivor, dead)
-}
-
-/// Returns the keys and values of all replicas in the first checkpoint of a machine.
-fn read_checkpoint(cluster: &Cluster, of: usize) -> Vec<(Key, Value)> {
-    let checkpoint = cluster.disk(of).duplicate_folder("checkpoints/1");
-    let directory = DataDir::on_disk(Arc::new(checkpoint)).expect("a directory");
-    let options = JournalOptions {
-        driver: JournalDriver::Owner,
-        ..JournalOptions::default()
-    };
-    let replicas = read_replicas(&directory, options).expect("a whole checkpoint");
-    let rows = replicas.iter().flat_map(StoredReplica::rows);
-    rows.map(|row| (row.key, row.found.value)).collect()
 }

@@ -17,6 +17,7 @@ mod full_logs;
 mod load;
 mod lost_splits;
 mod lost_work;
+mod meetings;
 mod members;
 mod moves;
 mod network;

@@ -97,9 +97,7 @@ impl LocalHealth {
                 shard_bytes,
                 suspects: self.suspects.borrow().clone(),
                 lagging: self.lagging.borrow().clone(),
-                failed_copy: groups
-                    .shards()
-                    .find_map(|(shard, slot)| Some((shard, slot.replica()?.receive_failure()?))),
+                failed_copy: groups.failed_copy(),
             },
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse, Bootstrapper, IncarnationId, InitialMember},
@@ -20,6 +20,8 @@ use crate::{
 /// Sends bootstrap requests as the current incarnation of this node.
 pub(crate) struct BootstrapClient {
     pub(crate) info: NodeInfo,
+    /// The flag of the [start lock](super::start_lock): the stored epoch of the cluster, while the flag is raised.
+    pub(super) start_flag: watch::Sender<Option<Epoch>>,
     peers: Arc<Peers>,
     bootstrapper: Mutex<Bootstrapper>,
     disk: Option<Arc<NodeDisk>>,
@@ -34,6 +36,7 @@ impl BootstrapClient {
     ) -> Self {
         Self {
             info,
+            start_flag: watch::Sender::default(),
             peers,
             bootstrapper: Mutex::new(bootstrapper),
             disk,

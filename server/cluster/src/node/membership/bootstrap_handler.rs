@@ -88,9 +88,10 @@ impl BootstrapHandler {
                 Some(groups) => self.register(groups, registration).await,
                 None => BootstrapResponse::TryAgain,
             },
-            BootstrapRequest::Identify => match groups {
-                Some(groups) => BootstrapResponse::Identity(groups.node),
-                None => BootstrapResponse::TryAgain,
+            BootstrapRequest::Identify => match (groups, *self.client.start_flag.borrow()) {
+                (_, Some(epoch)) => BootstrapResponse::Restarting(epoch),
+                (Some(groups), None) => BootstrapResponse::Identity(groups.node),
+                (None, None) => BootstrapResponse::TryAgain,
             },
         };
         Ok(encode(&response))

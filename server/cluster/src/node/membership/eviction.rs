@@ -43,7 +43,7 @@ pub(crate) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> b
     )
 }
 
-/// Fetches the cluster maps of the nodes at `addresses`, and returns the newest.
+/// Fetches the cluster maps of the nodes at `addresses`, and returns the newest that has not diverged from this node.
 pub(crate) async fn fetch_newest_map(
     client: &BootstrapClient,
     peers: &Peers,
@@ -57,7 +57,9 @@ pub(crate) async fn fetch_newest_map(
         ClusterMap::decode(&response.await.ok()?).ok()
     });
     let maps = join_all(fetches).await.into_iter().flatten();
-    maps.max_by_key(ClusterMap::revision)
+    let own = peers.identity().history();
+    maps.filter(|map| !own.has_diverged_from(&map.history()))
+        .max_by_key(ClusterMap::revision)
 }
 
 #[cfg(test)]

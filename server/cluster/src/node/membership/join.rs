@@ -11,6 +11,7 @@ use trandb_database::{clock::Clock, protocol::SUPPORTED};
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
     join_progress::{JoinProgress, Responses},
+    start_lock::StartLock,
     upgrade,
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
         BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
     },
     cluster_map::{ClusterMap, Registration},
-    ids::NodeId,
+    ids::{Epoch, NodeId},
     limits::REGISTER_ATTEMPTS_MAX,
     node::{
         config::Config,
@@ -48,6 +49,8 @@ pub(crate) struct Joined {
     pub(crate) node: NodeId,
     /// After a restart with data: the peer addresses of the nodes that have responded.
     pub(crate) responders: Vec<String>,
+    /// After a restart with data: the lock to hold until the node answers its peers.
+    pub(crate) start_lock: Option<StartLock>,
 }
 
 impl Joiner {
@@ -60,15 +63,10 @@ impl Joiner {
             ..
         }) = commitment
         {
-            let checked = self.check_peers(&plan).await;
-            let responders = checked
+            let joined = self.rejoin(plan, node).await;
+            return joined
                 .map_err(|reason| self.lifecycle.request_exit(reason))
-                .ok()?;
-            return Some(Joined {
-                plan,
-                node,
-                responders,
-            });
+                .ok();
         }
         let mut progress = JoinProgress::new();
         while !self.lifecycle.is_stopping() {
@@ -84,16 +82,33 @@ impl Joiner {
                 next = self.register(addr, predecessor).await;
             }
             if let NextStep::Member { plan, node } = next {
-                let responders = Vec::new();
                 return Some(Joined {
                     plan,
                     node,
-                    responders,
+                    responders: Vec::new(),
+                    start_lock: None,
                 });
             }
             sleep(ROUND_INTERVAL).await;
         }
         None
+    }
+
+    /// Finds the peers of a member that has restarted with its data, and takes the start lock among them.
+    async fn rejoin(&self, plan: BootstrapPlan, node: NodeId) -> Result<Joined, ExitReason> {
+        let epoch = self.stored_map.as_ref().map(ClusterMap::cluster_epoch);
+        let lock = StartLock::request(Arc::clone(&self.client), epoch.unwrap_or(Epoch::FIRST));
+        loop {
+            let responders = self.check_peers(&plan).await?;
+            if lock.acquire(&responders).await {
+                return Ok(Joined {
+                    plan,
+                    node,
+                    responders,
+                    start_lock: Some(lock),
+                });
+            }
+        }
     }
 
     /// Checks that a member which has restarted with its data may take part, and fetches the time. No

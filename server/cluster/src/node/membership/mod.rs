@@ -11,4 +11,5 @@ pub(super) mod join;
 pub(super) mod join_progress;
 pub(super) mod relocation;
 pub(super) mod restart;
+pub(super) mod start_lock;
 pub(super) mod upgrade;

@@ -2,31 +2,36 @@
 //!
 //! A node that was declared dead may have writes that the recovered cluster lacks. It may even have acknowledged them
 //! after the recovery, together with other dead nodes. No node can tell that, and the two histories cannot be merged. So
-//! the recovered cluster goes on, and the checkpoint keeps the other history for the operator.
+//! the recovered cluster goes on, and the checkpoint keeps the other history for the operator. Without a checkpoint the
+//! replica stays.
 //!
-//! Tests: `nodes/diverged.rs` of `cluster-tests`.
+//! Tests: `nodes/meetings.rs` of `cluster-tests`.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use trandb_database::task::run_blocking;
+use trandb_engine::ShardId;
 use trandb_storage::Journal;
 
 use crate::{
     cluster_map::ClusterMap,
     group::{LogPosition, RaftGroup, StateMachine},
-    ids::{Epoch, GroupId},
+    ids::Epoch,
 };
+
+/// Time between two attempts to write a checkpoint.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Identifies the content of a replica.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogEnd(GroupId, Epoch, LogPosition);
+pub(crate) struct LogEnd(ShardId, Epoch, LogPosition);
 
 impl LogEnd {
-    /// Returns `None` for an empty replica.
+    /// Returns `None` for a replica without keys: an empty one, or one of the members group.
     pub(crate) fn of<S: StateMachine>(replica: &RaftGroup<S>) -> Option<Self> {
         Some(Self(
-            replica.progress().group,
+            replica.progress().group.shard()?,
             replica.epoch(),
             replica.last_position()?,
         ))
@@ -34,90 +39,92 @@ impl LogEnd {
 
     /// Whether a recovery has continued from a log with all committed writes of this one.
     pub(crate) fn is_continued(self, map: &ClusterMap) -> bool {
-        let Self(group, epoch, last) = self;
-        group
-            .shard()
-            .is_some_and(|shard| map.has_continued(shard, epoch, last))
+        let Self(shard, epoch, last) = self;
+        map.has_continued(shard, epoch, last)
     }
 }
 
 /// The checkpoints of one process.
 #[derive(Default)]
-pub(crate) struct Checkpoints(watch::Sender<Latest>);
+pub(crate) struct Checkpoints(watch::Sender<State>);
 
 #[derive(Default)]
-struct Latest {
-    replicas: Vec<LogEnd>,
-    stage: Stage,
+struct State {
+    /// The replicas in the latest checkpoint.
+    kept: Vec<LogEnd>,
+    is_writing: bool,
+    /// Set if the latest attempt has failed.
+    failure: Option<Failure>,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
-    Requested,
-    /// Later changes of the directory do not reach the checkpoint.
-    Begun,
-    #[default]
-    Ended,
+struct Failure {
+    /// The shard whose replica needs the checkpoint.
+    shard: ShardId,
+    cause: String,
+    retry_at: Instant,
 }
 
 impl Checkpoints {
-    /// Waits until a checkpoint has `replica`, or has failed. `all` returns all replicas of the node. May be cancelled.
-    pub(crate) async fn keep<S: StateMachine>(
+    /// Returns whether a checkpoint has `replica`, after an attempt to write one. `all` returns all replicas of the node.
+    /// May be cancelled.
+    pub(crate) async fn keep(
         &self,
-        replica: &RaftGroup<S>,
-        all: impl Fn() -> Vec<LogEnd>,
-    ) {
-        let Some((store, end)) = replica.store().zip(LogEnd::of(replica)) else {
-            return;
-        };
-        // The map holds no keys, and a recovery must not wait for the copy.
-        let awaited = if end.0 == GroupId::MEMBERS {
-            Stage::Begun
-        } else {
-            Stage::Ended
-        };
-        let mut changes = self.0.subscribe();
-        let is_covered = |latest: &Latest| latest.replicas.contains(&end);
-        loop {
-            let must_begin = self.0.send_if_modified(|latest| {
-                let must_begin = latest.stage == Stage::Ended && !is_covered(latest);
-                if must_begin {
-                    (latest.replicas, latest.stage) =
-                        ([vec![end], all()].concat(), Stage::Requested);
-                }
-                must_begin
-            });
-            if must_begin {
-                // Not `task::spawn`: this task needs no random numbers of a simulation.
-                tokio::spawn(write(Arc::clone(store.journal()), self.0.clone()));
-            }
-            let reached = changes.wait_for(|it| {
-                it.stage
-                    >= if is_covered(it) {
-                        awaited
-                    } else {
-                        Stage::Ended
-                    }
-            });
-            if reached.await.is_ok_and(|latest| is_covered(&latest)) {
-                return;
-            }
+        journal: &Arc<Journal>,
+        replica: LogEnd,
+        all: impl FnOnce() -> Vec<LogEnd>,
+    ) -> bool {
+        let must_write = self.0.send_if_modified(|state| {
+            let is_due = (state.failure.as_ref()).is_none_or(|it| it.retry_at <= Instant::now());
+            let must_write = is_due && !state.is_writing && !state.kept.contains(&replica);
+            state.is_writing |= must_write;
+            must_write
+        });
+        if must_write {
+            // Not `task::spawn`: this task needs no random numbers of a simulation.
+            tokio::spawn(write(Arc::clone(journal), replica.0, all(), self.0.clone()));
         }
+        let mut changes = self.0.subscribe();
+        let state = changes.wait_for(|state| !state.is_writing).await;
+        state.is_ok_and(|state| state.kept.contains(&replica))
+    }
+
+    /// The shard whose checkpoint has failed last, with a message for the operator.
+    pub(crate) fn failure(&self) -> Option<(ShardId, String)> {
+        let state = self.0.borrow();
+        let Failure { shard, cause, .. } = state.failure.as_ref()?;
+        let message = format!("its old replica needs a checkpoint first: {cause}");
+        Some((*shard, message))
     }
 }
 
-async fn write(journal: Arc<Journal>, latest: watch::Sender<Latest>) {
-    let checkpoint = run_blocking(move || journal.begin_checkpoint()).await;
-    latest.send_modify(|it| it.stage = Stage::Begun);
-    match run_blocking(move || checkpoint?.write()).await {
-        Ok(path) => tracing::warn!(
-            path,
-            "kept a checkpoint of the data that a recovery replaces: delete it unless you miss writes"
-        ),
-        // The recovered shards may have only one copy, so their rebuilding comes first.
-        Err(error) => {
-            tracing::error!(%error, "cannot keep a checkpoint of the data that a recovery replaces");
+async fn write(
+    journal: Arc<Journal>,
+    shard: ShardId,
+    replicas: Vec<LogEnd>,
+    state: watch::Sender<State>,
+) {
+    let written = run_blocking(move || journal.begin_checkpoint()?.write()).await;
+    state.send_modify(|state| {
+        state.is_writing = false;
+        let had_failed = state.failure.take().is_some();
+        match written {
+            Ok(path) => {
+                state.kept = replicas;
+                tracing::warn!(
+                    path,
+                    "kept a checkpoint of the data that a recovery replaces: delete it unless you miss writes"
+                );
+            }
+            Err(error) => {
+                if !had_failed {
+                    tracing::error!(%error, "cannot keep a checkpoint: the old replicas stay until that succeeds");
+                }
+                state.failure = Some(Failure {
+                    shard,
+                    cause: error.to_string(),
+                    retry_at: Instant::now() + RETRY_INTERVAL,
+                });
+            }
         }
-    }
-    latest.send_modify(|it| it.stage = Stage::Ended);
+    });
 }

@@ -105,7 +105,9 @@ pub(crate) async fn deliver<S: StateMachine>(
             Lookup::New => create(Source::Empty).await?,
             Lookup::SuccessorOf(outdated) => {
                 let kept = timeout(CHECKPOINT_WAIT, groups.keep_checkpoint(&outdated));
-                Box::pin(kept).await.map_err(|_| Refusal::Busy)?;
+                if Box::pin(kept).await != Ok(true) {
+                    return Err(Refusal::Busy);
+                }
                 match Box::pin(outdated.handle_for_successor(&request)).await? {
                     Succession::Pending(response) => return Ok(response),
                     Succession::Ready(response) => {

@@ -140,17 +140,31 @@ impl Groups {
         self.slots().iter().filter_map(ReplicaSlot::replica)
     }
 
-    /// Waits until a [checkpoint](super::checkpoints) has a replica that a recovery has outdated. Returns at once if the
-    /// survivor is known to have had all writes of that replica.
-    pub(crate) async fn keep_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) {
-        if LogEnd::of(outdated).is_some_and(|end| self.map(|map| end.is_continued(map))) {
-            return;
-        }
-        let all = || {
-            let shards = self.replicas().filter_map(|it| LogEnd::of(&it));
-            shards.chain(LogEnd::of(&self.members_group())).collect()
+    /// Keeps a [checkpoint](super::checkpoints) of a replica that a recovery has outdated, unless the survivor is known to
+    /// have had all its writes. Returns whether the replica may be discarded.
+    #[must_use]
+    pub(crate) async fn keep_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) -> bool {
+        let Some((store, end)) = outdated.store().zip(LogEnd::of(outdated)) else {
+            return true;
         };
-        self.checkpoints.keep(outdated, all).await;
+        let all = || self.replicas().filter_map(|it| LogEnd::of(&it)).collect();
+        self.map(|map| end.is_continued(map))
+            || self.checkpoints.keep(store.journal(), end, all).await
+    }
+
+    /// A shard whose copy this node cannot store, with the cause.
+    pub(crate) fn failed_copy(&self) -> Option<(ShardId, String)> {
+        let is_outdated = |shard| {
+            self.slot(shard)
+                .is_some_and(ReplicaSlot::has_outdated_state)
+        };
+        let checkpoint = self.checkpoints.failure();
+        checkpoint
+            .filter(|(shard, _)| is_outdated(*shard))
+            .or_else(|| {
+                self.shards()
+                    .find_map(|(shard, slot)| Some((shard, slot.replica()?.receive_failure()?)))
+            })
     }
 
     /// Reads the newest cluster map that this node has.

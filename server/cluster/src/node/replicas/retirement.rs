@@ -91,8 +91,8 @@ impl ReplicaRetirement {
         {
             return;
         }
-        if removed > Some(replica.epoch()) {
-            self.groups.keep_checkpoint(replica).await;
+        if removed > Some(replica.epoch()) && !self.groups.keep_checkpoint(replica).await {
+            return;
         }
         let fence = slot.fence().await;
         let is_same = slot.replica().is_some_and(|now| now.id() == id);

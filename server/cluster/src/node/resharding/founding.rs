@@ -101,8 +101,10 @@ impl Resharder {
             return;
         };
         if slot.is_unused_in(epoch) {
-            if let Some(outdated) = slot.replica() {
-                self.groups.keep_checkpoint(&outdated).await;
+            if let Some(outdated) = slot.replica()
+                && !self.groups.keep_checkpoint(&outdated).await
+            {
+                return;
             }
             let fence = slot.fence().await;
             if slot.is_unused_in(epoch) && !self.admin.local_shards.lifecycle.is_stopping() {

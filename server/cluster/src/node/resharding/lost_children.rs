@@ -53,10 +53,12 @@ impl Resharder {
     }
 
     /// Deletes all traces of the child, so that a later split can found it again. Returns `false` if the map has
-    /// founded the child meanwhile.
+    /// founded the child meanwhile, or if the checkpoint fails.
     async fn reset_slot(&self, child: ShardId, slot: &ReplicaSlot<Replica>) -> bool {
-        if let Some(outdated) = slot.replica() {
-            self.groups.keep_checkpoint(&outdated).await;
+        if let Some(outdated) = slot.replica()
+            && !self.groups.keep_checkpoint(&outdated).await
+        {
+            return false;
         }
         let fence = slot.fence().await;
         if self.groups.map(|map| map.is_founded(child)) {

@@ -1,0 +1,186 @@
+//! Dead nodes go on beside their survivor, in random ways. No meeting of the two sides destroys an acknowledged write.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use trandb_cluster::node::{ExitReason, StoredReplica};
+use trandb_common::Key;
+use trandb_database::protocol::SUPPORTED;
+use trandb_storage::{
+    Fsync,
+    disk::{Disk as _, SimulatedDisk},
+};
+
+use super::cluster::{Cluster, SHARD, key, large_text, name, put, read_directory, value, within};
+
+const SURVIVOR: usize = 0;
+const DEAD: [usize; 2] = [1, 2];
+
+/// The free space of a disk that has room for a replica, but not for a checkpoint.
+const SCARCE_BYTES: u64 = 60 << 10;
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    /// The dead nodes give the survivor's name to a new node.
+    ReplaceSurvivor,
+    /// The survivor removes a dead node.
+    Remove(usize),
+    /// A power cut of the dead nodes.
+    CrashDeadNodes,
+    Restart(usize),
+    FillDisks,
+}
+
+impl Step {
+    /// Draws about half of the steps, in any order.
+    fn draw_all(random: &mut fastrand::Rng) -> Vec<Self> {
+        let mut steps = vec![
+            Self::ReplaceSurvivor,
+            Self::Remove(DEAD[random.usize(..2)]),
+            Self::CrashDeadNodes,
+            Self::Restart(random.usize(..3)),
+            Self::FillDisks,
+        ];
+        steps.retain(|_| random.bool());
+        random.shuffle(&mut steps);
+        steps
+    }
+
+    async fn take(self, cluster: &mut Cluster) {
+        match self {
+            Self::ReplaceSurvivor => {
+                let new = cluster.add();
+                cluster.machines[new].config.info.name = name(SURVIVOR);
+            }
+            Self::Remove(at) => cluster.remove(SURVIVOR, at).await,
+            Self::CrashDeadNodes => cluster.crash(&DEAD),
+            Self::Restart(at) => cluster.stop(at).await,
+            Self::FillDisks => set_free_bytes(cluster, SCARCE_BYTES),
+        }
+        cluster.start_all();
+    }
+}
+
+fn set_free_bytes(cluster: &Cluster, bytes: u64) {
+    for at in DEAD {
+        cluster.disk(at).set_free_bytes(bytes);
+    }
+}
+
+/// Recovers the survivor behind a broken link. The dead nodes keep running.
+async fn split(cluster: Cluster) -> Cluster {
+    let cluster = cluster.run().await;
+    cluster.write(SURVIVOR, "common", &large_text()).await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.network.isolate(&[SURVIVOR]);
+    cluster.recover(SURVIVOR, &DEAD).await.expect("recovered");
+    cluster.write(SURVIVOR, "k", "recovered").await;
+    cluster
+}
+
+/// Sends a new key to each founder, and returns the acknowledged keys.
+async fn write_everywhere(cluster: &Cluster, round: usize) -> Vec<Key> {
+    let writes = (0..3).map(async |at| {
+        let name = format!("{round} at {at}");
+        cluster.node(at).router()?;
+        let reply = cluster.execute(at, &put(&name, "v")).await;
+        reply.is_ok().then(|| key(&name))
+    });
+    join_all(writes).await.into_iter().flatten().collect()
+}
+
+/// The keys in a data directory and in its checkpoints.
+fn stored_keys(disk: &SimulatedDisk) -> Vec<Key> {
+    let checkpoints = (1..)
+        .map(|number| format!("checkpoints/{number}"))
+        .take_while(|folder| disk.open(&format!("{folder}/FORMAT")).is_ok())
+        .map(|folder| disk.duplicate_folder(&folder));
+    let directories = checkpoints.chain([disk.duplicate()]);
+    let replicas: Vec<_> = directories.flat_map(read_directory).collect();
+    let rows = replicas.iter().flat_map(StoredReplica::rows);
+    rows.map(|row| row.key).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_acknowledged_write_stays_on_a_disk() {
+    let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().expect(name));
+    let first: u64 = number("TRANDB_SEED", 0);
+    for seed in first..first + number("TRANDB_SEEDS", 32) {
+        let random = &mut fastrand::Rng::with_seed(seed);
+        let version = [SUPPORTED.oldest, SUPPORTED.newest][usize::from(seed & 1 != 0)];
+        let fsync = [Fsync::EverySecond, Fsync::Always][usize::from(seed & 2 != 0)];
+        let steps = Step::draw_all(random);
+        println!("TRANDB_SEED={seed}: version {version}, {fsync:?}, {steps:?}");
+        let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+        let mut cluster = split(cluster.on_disks(fsync)).await;
+
+        let mut acknowledged = Vec::new();
+        for round in 0..=steps.len() {
+            match steps.get(round) {
+                Some(step) => step.take(&mut cluster).await,
+                None => cluster.network.heal(),
+            }
+            sleep(Duration::from_secs(10)).await;
+            acknowledged.extend(write_everywhere(&cluster, round).await);
+            // A power cut may lose the last second under lazy syncs.
+            sleep(Duration::from_secs(2)).await;
+        }
+
+        let served = cluster.read(SURVIVOR, "k").await.value;
+        assert_eq!(served, value("recovered"));
+        cluster.crash(&(0..cluster.machines.len()).collect::<Vec<_>>());
+        set_free_bytes(&cluster, 1 << 30);
+        let disks = (0..3).map(|at| cluster.disk(at));
+        let stored: BTreeSet<_> = disks.flat_map(stored_keys).collect();
+        acknowledged.retain(|key| !stored.contains(key));
+        assert_eq!(acknowledged, [], "lost keys");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_checkpoint_shows_in_the_status_until_the_disk_has_room() {
+    let cluster = split(Cluster::new(3).on_disks(Fsync::Always)).await;
+    cluster.disk(1).set_free_bytes(SCARCE_BYTES);
+    cluster.network.heal();
+    let epoch = |at| cluster.node(at).replica(SHARD, |status, _| status.epoch);
+    within(30, "one node waits, and the other one has a copy", || {
+        let problems = cluster.problems(SURVIVOR);
+        problems.contains(&"n2 copy_fails".to_owned()) && epoch(2) == epoch(SURVIVOR)
+    })
+    .await;
+    set_free_bytes(&cluster, 1 << 30);
+    cluster.settle().await;
+    within(5, "all is well", || cluster.problems(SURVIVOR).is_empty()).await;
+}
+
+/// A silent seed draws each start out, so that the starts overlap at every stage.
+#[tokio::test(start_paused = true)]
+async fn only_one_side_starts_after_a_power_cut() {
+    for lead_ms in (-2_500_i64..=2_500).step_by(500) {
+        let mut cluster = split(Cluster::new(3).on_disks(Fsync::Always)).await;
+        let recovered = cluster.node(SURVIVOR).stored_epoch(SHARD);
+        cluster.crash(&[0, 1, 2]);
+        let _silent = cluster.network.plug(3, "silent:8081");
+        cluster = cluster.with(|config| config.seeds.push("silent:8081".to_owned()));
+        cluster.network.heal();
+
+        let first: &[usize] = if lead_ms > 0 { &[SURVIVOR] } else { &DEAD };
+        first.iter().for_each(|at| cluster.start(*at));
+        sleep(Duration::from_millis(lead_ms.unsigned_abs())).await;
+        cluster.start_all();
+        let epoch = |at| cluster.node(at).map().map(|map| map.shard_epoch(SHARD));
+        within(15, "the dead nodes start", || {
+            DEAD.iter().all(|at| epoch(*at).is_some())
+        })
+        .await;
+        if DEAD.iter().all(|at| epoch(*at) < recovered) {
+            sleep(Duration::from_secs(5)).await;
+            let reason = cluster.exit_reason(SURVIVOR);
+            assert_eq!(reason, Some(ExitReason::Overtaken), "{lead_ms} ms");
+        } else {
+            assert_eq!(cluster.read(1, "k").await.value, value("recovered"));
+        }
+        cluster.crash(&[0, 1, 2]);
+    }
+}
