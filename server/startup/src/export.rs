@@ -11,7 +11,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::json;
 use trandb_cluster::node::read_replicas;
 use trandb_engine::RangeRow;
-use trandb_storage::{DataDir, JournalOptions};
+use trandb_storage::{DataDir, JournalOptions, private};
 
 /// Writes one export for each replica in `directory` into the folder `output`, and prints its name. Writes in doubt
 /// get a file of their own.
@@ -43,7 +43,8 @@ pub fn export(directory: &Path, output: &Path) -> anyhow::Result<()> {
 
 fn write_file(path: &Path, rows: impl IntoIterator<Item = RangeRow>) -> anyhow::Result<()> {
     let context = || format!("cannot write {}", path.display());
-    let file = File::create_new(path).with_context(context)?;
+    let file = private::file().write(true).create_new(true).open(path);
+    let file = file.with_context(context)?;
     let written = write_rows(rows, &file).inspect_err(|_| drop(fs::remove_file(path)));
     let keys = written.with_context(context)?;
     // Standard output may be closed.

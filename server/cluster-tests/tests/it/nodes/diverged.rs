@@ -24,6 +24,13 @@ async fn go_on_alone(cluster: &Cluster, survivor: usize, text: &str) {
     cluster.write(survivor, "k", text).await;
 }
 
+/// Starts a node behind a broken link, and then repairs the link.
+async fn start_out_of_reach(cluster: &mut Cluster, at: usize) {
+    cluster.network.isolate(&[at]);
+    cluster.join(at).await;
+    cluster.network.heal();
+}
+
 async fn assert_each_side_keeps(cluster: &Cluster, sides: [(usize, &str); 2]) {
     sleep(Duration::from_secs(8)).await;
     for (at, text) in sides {
@@ -47,7 +54,8 @@ async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
     cluster.join(SECOND).await;
     go_on_alone(&cluster, SECOND, "second").await;
 
-    cluster.start_all();
+    start_out_of_reach(&mut cluster, FIRST).await;
+    cluster.start(BYSTANDER);
     assert_each_side_keeps(&cluster, [(FIRST, "first"), (SECOND, "second")]).await;
     within(15, "the bystander joins one side", || {
         cluster.is_ready(BYSTANDER)
@@ -76,7 +84,7 @@ async fn survivor_that_was_declared_dead_changes_nothing() {
             cluster.write(SECOND, "k", "second").await;
             sleep(Duration::from_secs(1)).await;
 
-            cluster.start(FIRST);
+            start_out_of_reach(&mut cluster, FIRST).await;
             sleep(Duration::from_secs(8)).await;
             for (at, text) in [(FIRST, "first"), (SECOND, "second")] {
                 assert_eq!(cluster.read(at, "k").await.value, value(text), "at {at}");

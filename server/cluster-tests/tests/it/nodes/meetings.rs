@@ -30,10 +30,16 @@ enum Step {
     CrashDeadNodes,
     Restart(usize),
     FillDisks,
+    /// The dead nodes declare the survivor dead.
+    GiveUpSurvivor,
+    /// Each dead node starts again with an empty disk.
+    RebuildDeadNodes,
+    /// The link is repaired.
+    Meet,
 }
 
 impl Step {
-    /// Draws about half of the steps, in any order.
+    /// Draws some steps in any order, and then the meeting.
     fn draw_all(random: &mut fastrand::Rng) -> Vec<Self> {
         let mut steps = vec![
             Self::ReplaceSurvivor,
@@ -44,6 +50,7 @@ impl Step {
         ];
         steps.retain(|_| random.bool());
         random.shuffle(&mut steps);
+        steps.push(Self::Meet);
         steps
     }
 
@@ -52,13 +59,25 @@ impl Step {
             Self::ReplaceSurvivor => {
                 let new = cluster.add();
                 cluster.machines[new].config.info.name = name(SURVIVOR);
+                cluster.machines[new].disk = Some(SimulatedDisk::new(0));
             }
             Self::Remove(at) => cluster.remove(SURVIVOR, at).await,
             Self::CrashDeadNodes => cluster.crash(&DEAD),
+            Self::Meet => cluster.network.heal(),
             Self::Restart(at) => cluster.stop(at).await,
             Self::FillDisks => set_free_bytes(cluster, SCARCE_BYTES),
+            Self::GiveUpSurvivor => drop(cluster.recover(1, &[SURVIVOR]).await.expect("recorded")),
+            Self::RebuildDeadNodes => {
+                for at in DEAD {
+                    cluster.crash(&[at]);
+                    cluster.machines[at].disk = Some(SimulatedDisk::new(0));
+                    cluster.start(at);
+                    sleep(Duration::from_secs(15)).await;
+                }
+            }
         }
         cluster.start_all();
+        sleep(Duration::from_secs(10)).await;
     }
 }
 
@@ -116,12 +135,8 @@ async fn every_acknowledged_write_stays_on_a_disk() {
         let mut cluster = split(cluster.on_disks(fsync)).await;
 
         let mut acknowledged = Vec::new();
-        for round in 0..=steps.len() {
-            match steps.get(round) {
-                Some(step) => step.take(&mut cluster).await,
-                None => cluster.network.heal(),
-            }
-            sleep(Duration::from_secs(10)).await;
+        for (round, step) in steps.into_iter().enumerate() {
+            step.take(&mut cluster).await;
             acknowledged.extend(write_everywhere(&cluster, round).await);
             // A power cut may lose the last second under lazy syncs.
             sleep(Duration::from_secs(2)).await;
@@ -131,10 +146,34 @@ async fn every_acknowledged_write_stays_on_a_disk() {
         assert_eq!(served, value("recovered"));
         cluster.crash(&(0..cluster.machines.len()).collect::<Vec<_>>());
         set_free_bytes(&cluster, 1 << 30);
-        let disks = (0..3).map(|at| cluster.disk(at));
+        let disks = cluster.machines.iter().flat_map(|it| &it.disk);
         let stored: BTreeSet<_> = disks.flat_map(stored_keys).collect();
         acknowledged.retain(|key| !stored.contains(key));
         assert_eq!(acknowledged, [], "lost keys");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_survivor_starts_beside_a_side_that_serves() {
+    for variant in 0..8 {
+        let steps = [
+            (Step::GiveUpSurvivor, variant & 1 != 0),
+            (Step::ReplaceSurvivor, true),
+            (Step::CrashDeadNodes, variant & 2 != 0),
+            (Step::RebuildDeadNodes, variant & 4 != 0),
+        ];
+        println!("{steps:?}");
+        let mut cluster = split(Cluster::new(3).on_disks(Fsync::EverySecond)).await;
+        for (step, _) in steps.into_iter().filter(|(_, is_taken)| *is_taken) {
+            step.take(&mut cluster).await;
+        }
+        cluster.write(1, "k", "dead").await;
+        cluster.crash(&[SURVIVOR]);
+        Step::Meet.take(&mut cluster).await;
+        let reason = cluster.exit_reason(SURVIVOR);
+        assert_eq!(reason, Some(ExitReason::Overtaken));
+        assert_eq!(cluster.read(1, "k").await.value, value("dead"));
+        cluster.crash(&[0, 1, 2, 3]);
     }
 }
 

@@ -62,7 +62,7 @@
 //!   of partial copies.
 //! - A recovered map has every recovery that an answering node knows.
 //! - No map is recovered while a member that it has missed is probing, and no outdated map recovers a shard.
-//! - A survivor that starts never replaces the replicas of a running majority ([`overtaken`]).
+//! - No survivor starts beside a running majority that it can reach ([`overtaken`]).
 //! - A node that the recovered map lacks keeps its outdated replicas. Any other node first keeps a checkpoint of them,
 //!   unless the map [knows](crate::cluster_map::SurvivorLog) that the survivor had all their writes.
 //! - A node that the map lacks starts only if a group needs it ([`former_members`]).

@@ -1,14 +1,11 @@
-//! Keeps a survivor that starts from overruling the nodes which have gone on without it.
+//! Keeps a survivor from starting beside nodes that have gone on without it.
 //!
 //! Dead nodes may return while all survivors are down. They cannot know of the recovery, so their majority serves
-//! clients. A survivor's map would then replace their replicas, and undo their writes. So a node that starts while its
-//! recovered cluster has no leader looks for such a majority. If there is one, the node is *overtaken*: it exits, and
-//! an operator chooses the side to keep. Nodes that the map lacks overtake nobody, because they keep their replicas when
-//! they exit.
+//! clients. A survivor would then replace their replicas, or serve other data beside them. So a node that starts while
+//! its recovered cluster has no leader looks for such a majority. If there is one, the node is *overtaken*: it exits,
+//! and an operator chooses the side to keep. Nodes that the operator has removed or replaced overtake nobody.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
-
-use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use trandb_engine::ShardId;
@@ -29,8 +26,32 @@ use crate::{
     transport::{Address, Request},
 };
 
-/// Whether the nodes at `addresses` have gone on with a group that this node's `own` map has outdated. `newest` is the
-/// newest map of the nodes that have responded at the start.
+/// A running node of the cluster.
+struct Peer {
+    node: NodeId,
+    map: ClusterMap,
+    replicas: Vec<ReplicaSummary>,
+}
+
+impl Peer {
+    fn has_diverged_from(&self, own: &ClusterMap) -> bool {
+        own.history().has_diverged_from(&self.map.history())
+    }
+
+    fn leads_members(&self) -> bool {
+        (self.replicas.first()).is_some_and(|members| members.leader == Some(self.node))
+    }
+
+    /// Whether the `own` map has removed this node, or given its name to a later node.
+    fn is_dismissed_by(&self, own: &ClusterMap) -> bool {
+        let name = self.map.name_of(self.node);
+        let is_latest = |name| own.name_owner(name).is_none_or(|it| it.node < self.node);
+        own.info(self.node).is_none() && !name.is_some_and(is_latest)
+    }
+}
+
+/// Whether the nodes at `addresses` run a group apart from this node's `own` map. `newest` is the newest map of the nodes
+/// that have responded at the start.
 pub(in crate::node) async fn is_overtaken(
     peers: &Peers,
     (own, newest): (&ClusterMap, Option<&ClusterMap>),
@@ -42,49 +63,37 @@ pub(in crate::node) async fn is_overtaken(
     }
     // The previous release cannot read a handshake that names a recovery.
     let peers = &peers.without_history();
-    let examined = addresses.into_iter().map(|addr| examine(peers, own, addr));
-    let (mut informed, mut uninformed) = (BTreeMap::new(), BTreeMap::new());
-    for (node, theirs, replicas) in join_all(examined).await.into_iter().flatten() {
-        let side = if theirs >= epoch {
-            &mut informed
-        } else {
-            &mut uninformed
-        };
-        side.insert(node, replicas);
-    }
-    let is_led = summaries_of_group(&informed, GroupId::MEMBERS)
-        .iter()
-        .any(|(node, replica)| replica.leader == Some(*node));
-    !is_led && runs_outdated_group(own, &uninformed)
+    let examined = join_all(addresses.into_iter().map(|addr| examine(peers, addr))).await;
+    let (own_side, others): (Vec<_>, Vec<_>) = (examined.into_iter().flatten())
+        .partition(|peer| peer.map.cluster_epoch() >= epoch && !peer.has_diverged_from(own));
+    !own_side.iter().any(Peer::leads_members) && run_group_apart(own, &others)
 }
 
-/// Whether a group runs in an epoch that the `own` map has ended. Its leader proves a majority of any nodes, also of
-/// those that this node cannot call.
-fn runs_outdated_group(
-    own: &ClusterMap,
-    summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
-) -> bool {
+/// Whether `peers` run a group in an epoch that the `own` map has ended or never had. A leader proves a majority of any
+/// nodes, also of those that this node cannot call.
+fn run_group_apart(own: &ClusterMap, peers: &[Peer]) -> bool {
+    let summaries = peers
+        .iter()
+        .map(|it| (it.node, it.replicas.clone()))
+        .collect();
     let shards = (0..SHARDS_MAX).map(ShardId);
     let shards = shards.map(|shard| (GroupId::of_shard(shard), own.shard_epoch(shard)));
     let mut groups = shards.chain([(GroupId::MEMBERS, own.members_placement().epoch)]);
     groups.any(|(group, epoch)| {
-        let replicas = summaries_of_group(summaries, group);
-        replicas.iter().any(|(node, replica)| {
-            let is_outdated = replica.epoch < epoch && !replica.voters.is_empty();
-            let would_be_replaced = is_outdated && own.info(*node).is_some();
+        let replicas = summaries_of_group(&summaries, group);
+        peers.iter().any(|peer| {
+            let Some(replica) = replicas.get(&peer.node).filter(|it| !it.voters.is_empty()) else {
+                return false;
+            };
+            let is_apart = replica.epoch < epoch || peer.has_diverged_from(own);
             let could_elect = has_majority(replica, &replicas, |voter| !voter.abstains);
-            would_be_replaced && (could_elect || replica.leader.is_some())
+            is_apart && !peer.is_dismissed_by(own) && (could_elect || replica.leader.is_some())
         })
     })
 }
 
-/// Fetches the id, the cluster's epoch and the summaries of the node at `addr`, unless it has diverged from the
-/// `own` map.
-async fn examine(
-    peers: &Peers,
-    own: &ClusterMap,
-    addr: String,
-) -> Option<(NodeId, Epoch, Vec<ReplicaSummary>)> {
+/// Asks the node at `addr` what it holds.
+async fn examine(peers: &Peers, addr: String) -> Option<Peer> {
     let mut to = Address {
         node: NodeId::NONE,
         addr,
@@ -99,10 +108,9 @@ async fn examine(
     };
     to.node = node;
     let ask = |request: PeerRequest| ask_at(peers, &to, request.to_request());
-    let theirs = ClusterMap::decode(&ask(PeerRequest::ClusterMap).await?).ok()?;
-    if own.history().has_diverged_from(&theirs.history()) {
-        return None;
-    }
-    let replicas = decode(&ask(PeerRequest::ReplicaSummaries).await?)?;
-    Some((node, theirs.cluster_epoch(), replicas))
+    Some(Peer {
+        node,
+        map: ClusterMap::decode(&ask(PeerRequest::ClusterMap).await?).ok()?,
+        replicas: decode(&ask(PeerRequest::ReplicaSummaries).await?)?,
+    })
 }
