@@ -445,6 +445,9 @@ bench *FLAGS:
 _bench-servers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench "$@"
 
+_bench-server-cost *FLAGS: _static-binary _python-client
+    {{ python_tools }}/bin/python -B client/python/bench/server_cost.py --server {{ shipped }}/trandb-server "$@"
+
 # A slower server would raise the clients' CPU time too.
 _bench-clients *FLAGS: _static-binary _python-client
     {{ target_dir }}/python-client/bin/python -B client/python/bench/cost.py --server {{ shipped }}/trandb-server "$@"
@@ -458,6 +461,23 @@ _bench-client-failover *FLAGS: _static-binary _python-client
 [group('benchmarks')]
 bench-peers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench peers "$@"
+
+# Count instructions, allocations, round trips and messages; .ci/counts.txt has the thresholds (needs valgrind)
+[group('benchmarks')]
+counts: _static-binary (_counts shipped / "trandb-server")
+
+# Even an unoptimized generator outruns a server under valgrind.
+_counts SERVER:
+    cargo test --workspace --locked --test it -- --ignored --show-output nodes::counts::
+    {{ build_as_for_tests }} --bin trandb-bench
+    {{ target_dir }}/debug/trandb-bench counts --server "$1"
+
+# Compare the requests of the load generator with those of the Python and JavaScript clients (needs Node.js)
+[group('benchmarks')]
+bench-requests-test: _programs _python-client
+    TRANDB_SERVER={{ quote(absolute_path(target_dir / "debug/trandb-server")) }} PYTHONDONTWRITEBYTECODE=1 \
+        TRANDB_PYTHON={{ quote(python_tools / "bin/python") }} \
+        cargo test --workspace --locked --lib -- --ignored generator_sends_the_requests_of_
 
 # The bench by itself: beside it the server would be built with the features that only the bench needs.
 _bench-build: _static-binary

@@ -154,7 +154,7 @@ def report(name: str, rounds: list[tuple[float, float]], goal: float) -> bool:
     low, ratio, high = statistics.quantiles([ours / theirs for ours, theirs in rounds], method="inclusive")
     ours, theirs = (statistics.median(side) for side in zip(*rounds, strict=True))
     verdict = "MISSED" if low > goal else "reached" if high <= goal else "inconclusive"
-    print(f"{name:42}{ours:6.0f}{theirs:10.0f}{ratio:7.2f} ({low:.2f} - {high:.2f}){goal:6}  {verdict}", flush=True)
+    print(f"{name:42}{ours:6.1f}{theirs:10.1f}{ratio:7.2f} ({low:.2f} - {high:.2f}){goal:6}  {verdict}", flush=True)
     return low > goal
 
 

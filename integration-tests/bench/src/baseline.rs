@@ -137,7 +137,7 @@ mod tests {
             Mix::fill(5),
             Mix::gets(5).with_limit(20),
         ];
-        let results = run_mixes(Baseline::Plain, Protocol::Trandb, &mixes);
+        let results = run_mixes(Baseline::Plain, Protocol::TrandbBare, &mixes);
         let counts: Vec<_> = results.iter().map(|r| (r.succeeded, r.failed)).collect();
         assert_eq!(counts, [(0, 3), (5, 0), (20, 0)]);
     }

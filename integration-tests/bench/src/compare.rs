@@ -37,14 +37,14 @@ pub struct Settings {
     pub keys: u64,
     /// Size of a value in bytes.
     pub value_size: usize,
-    /// Text in the names of the measurements to run. `None` selects all.
-    pub only: Option<String>,
+    /// Texts in the names of the measurements to run. An empty list selects all.
+    pub only: Vec<String>,
 }
 
 impl Settings {
     /// Returns whether `only` excludes the measurement `name`.
     pub fn skips(&self, name: &str) -> bool {
-        self.only.as_ref().is_some_and(|only| !name.contains(only))
+        !self.only.is_empty() && !self.only.iter().any(|only| name.contains(only))
     }
 
     /// Creates a closed loop that lasts one window.
@@ -63,7 +63,7 @@ impl Settings {
     pub fn fill(&self, server: &Server) -> anyhow::Result<()> {
         let mut load = self.load(Mix::fill(self.keys), 1);
         load.duration = FILL_TIMEOUT;
-        let codec = server.protocol.codec(self.value_size);
+        let codec = server.protocol.without_ids().codec(self.value_size);
         load::run(server.addresses(), &*codec, &load)?.ensure_success()?;
         Ok(())
     }
@@ -305,7 +305,7 @@ pub(crate) fn evaluate(
         .any(Window::is_generator_bound);
     // The CPU time per request is valid even if the generator was the bottleneck.
     if is_generator_bound && ratio == Ratio::Throughput {
-        if goal != Goal::None {
+        if goal != Goal::None && !goal.is_clearly_missed(&figure) {
             row.verdict = Verdict::Inconclusive;
         }
         row.note = Some("the generator was the bottleneck".to_owned());
@@ -367,6 +367,8 @@ mod tests {
         assert_eq!(throughput.verdict, Verdict::Inconclusive);
         assert!(throughput.note.unwrap().contains("generator"));
         assert_eq!(compare(Ratio::Cpu).verdict, Verdict::Pass);
+        let missed = evaluate("x", Goal::AtLeast(1.1), Ratio::Throughput, &ours, &peer);
+        assert_eq!(missed.verdict, Verdict::Fail);
     }
 
     #[test]

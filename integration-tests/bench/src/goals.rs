@@ -4,21 +4,21 @@
 //! [`measure_peers`] compares TranDB with the third-party servers that are installed. Skipped
 //! measurements are listed in the report.
 
-use std::{ffi::OsString, time::Duration};
+use std::time::Duration;
 
 use anyhow::Context;
 
 use crate::{
     baseline::Baseline,
     compare::{Comparison, Ratio, Row, Settings, Side},
-    instructions::{self, ProfiledServer},
+    counts,
     load::{self, Load},
     protocol::Protocol,
     report::Report,
     servers::{Peer, Server, ServerLauncher, find_program, start_baseline},
     shards::{self, default_shards},
     stats::{Goal, Quartiles},
-    transactions::{self, plan::KeyPlacement},
+    transactions,
     workload::Mix,
 };
 
@@ -38,7 +38,6 @@ pub fn measure_standalone(
     let trandb = launcher.trandb(&[])?;
     settings.fill(&trandb)?;
     let get = settings.load(Mix::gets(settings.keys), 1);
-    let put = settings.load(Mix::puts(settings.keys), 1);
     for (baseline, goal) in [
         (Baseline::Axum, Goal::AtLeast(0.95)),
         (Baseline::Hyper, Goal::None),
@@ -49,32 +48,80 @@ pub fn measure_standalone(
     }
     let plain = start_baseline(Baseline::Plain)?;
     settings.fill(&plain)?;
-    for (operation, load) in [("GET", get), ("PUT", put)] {
-        let name = format!("{operation} vs {}", plain.name());
-        compare(
-            &mut report,
-            settings,
-            &name,
-            Goal::AtLeast(1.2),
-            [&trandb, &plain],
-            load,
-        )?;
-    }
+    let (name, goal, servers) = (plain.name(), Goal::AtLeast(1.2), [&trandb, &plain]);
+    compare(
+        &mut report,
+        settings,
+        &format!("GET vs {name}"),
+        goal,
+        servers,
+        get,
+    )?;
+    // The minimal server has no safe retries, so only a bare PUT does the same work.
+    compare_puts(&mut report, settings, name, [Goal::None, goal], servers)?;
     drop((trandb, plain));
     transactions::measure_goals(launcher, settings, &mut report)?;
     shards::compare_in_process(default_shards()?, settings, &mut report)?;
-    count_instructions(launcher, settings, &mut report)?;
+    if find_program("valgrind").is_some() {
+        report
+            .rows
+            .extend(counts::measure(launcher, settings)?.rows);
+    } else {
+        report.add_skipped("counts: valgrind is not installed (Debian: valgrind)".to_owned());
+    }
     Ok(report)
 }
 
-// Instruction counts repeat to 1 % on any machine. The goals are the last accepted counts plus 2 %,
-// so that every regression has to be justified or removed.
-const GET_INSTRUCTIONS: Goal = Goal::AtMost(4_220.0);
-const PUT_INSTRUCTIONS: Goal = Goal::AtMost(5_170.0);
+/// Returns the names of the rows of [`compare_puts`].
+pub(crate) fn put_row_names(peer: &str) -> [String; 3] {
+    ["Python put", "JavaScript put", "bare PUT"].map(|put| format!("{put} vs {peer}"))
+}
+
+/// Compares each kind of put with a peer's writes. The goals are for the Python client and for a bare PUT.
+pub(crate) fn compare_puts(
+    report: &mut Report,
+    settings: &Settings,
+    peer: &str,
+    [python_goal, bare_goal]: [Goal; 2],
+    servers: [&Server; 2],
+) -> anyhow::Result<()> {
+    let load = settings.load(Mix::puts(settings.keys), 1);
+    let [python, javascript, bare] = put_row_names(peer);
+    // The bare PUT comes first, since the server drops the outcomes of the other puts some seconds later.
+    for (name, protocol, goal) in [
+        (bare, Protocol::TrandbBare, bare_goal),
+        (python, Protocol::Trandb, python_goal),
+        (javascript, Protocol::TrandbJavascript, Goal::None),
+    ] {
+        compare_in(protocol, report, settings, &name, goal, servers, load)?;
+    }
+    Ok(())
+}
 
 /// Compares two servers under the same load and adds the result to the report, unless the settings
 /// skip it.
 pub(crate) fn compare(
+    report: &mut Report,
+    settings: &Settings,
+    name: &str,
+    goal: Goal,
+    servers: [&Server; 2],
+    load: Load,
+) -> anyhow::Result<()> {
+    compare_in(
+        servers[0].protocol,
+        report,
+        settings,
+        name,
+        goal,
+        servers,
+        load,
+    )
+}
+
+/// Like [`compare`], with `protocol` for our server.
+pub(crate) fn compare_in(
+    protocol: Protocol,
     report: &mut Report,
     settings: &Settings,
     name: &str,
@@ -85,7 +132,7 @@ pub(crate) fn compare(
     if settings.skips(name) {
         return Ok(());
     }
-    let codecs = [ours, peer].map(|server| server.protocol.codec(settings.value_size));
+    let codecs = [protocol, peer.protocol].map(|protocol| protocol.codec(settings.value_size));
     let side = |server, codec| Side {
         server,
         codec,
@@ -100,99 +147,6 @@ pub(crate) fn compare(
         peer: side(peer, &*codecs[1]),
     };
     report.add(comparison.run(settings).with_context(|| name.to_owned())?);
-    Ok(())
-}
-
-fn count_instructions(
-    launcher: &ServerLauncher,
-    settings: &Settings,
-    report: &mut Report,
-) -> anyhow::Result<()> {
-    /// Number of keys. Writing more would take too long under valgrind.
-    const KEYS: u64 = 100;
-    /// Number of keys for transactions: enough for each shard.
-    const TRANSACTION_KEYS: u64 = 1_000;
-    let Some(valgrind) = find_program("valgrind") else {
-        report.add_skipped(
-            "instructions per request: valgrind is not installed (Debian: valgrind)".to_owned(),
-        );
-        return Ok(());
-    };
-    let trandb = [launcher.trandb_path().into()];
-    let this = std::env::current_exe()?.into_os_string();
-    let baseline = |kind: &str| [this.clone(), "baseline".into(), kind.into()];
-    let (axum, plain) = (baseline("axum"), baseline("plain"));
-    let (get, put) = (Mix::gets(KEYS), Mix::puts(KEYS));
-    let rows: [(&str, &[OsString], Protocol, Mix, Goal); 7] = [
-        ("GET", &trandb, Protocol::Trandb, get, GET_INSTRUCTIONS),
-        ("PUT", &trandb, Protocol::Trandb, put, PUT_INSTRUCTIONS),
-        (
-            "GET with an id",
-            &trandb,
-            Protocol::TrandbTraced,
-            get,
-            Goal::None,
-        ),
-        (
-            "PUT with an id",
-            &trandb,
-            Protocol::TrandbTraced,
-            put,
-            Goal::None,
-        ),
-        (
-            "GET of axum, a constant",
-            &axum,
-            Protocol::Constant,
-            get,
-            Goal::None,
-        ),
-        (
-            "GET of axum, one RwLock<HashMap>",
-            &plain,
-            Protocol::Trandb,
-            get,
-            Goal::None,
-        ),
-        (
-            "PUT of axum, one RwLock<HashMap>",
-            &plain,
-            Protocol::Trandb,
-            put,
-            Goal::None,
-        ),
-    ];
-    for (request, command, protocol, mix, goal) in rows {
-        let name = format!("user instructions per {request}");
-        if settings.skips(&name) {
-            continue;
-        }
-        let server = ProfiledServer {
-            command,
-            codec: &*protocol.codec(settings.value_size),
-            needs_fill: protocol != Protocol::Constant,
-        };
-        let count = instructions::per_request(&valgrind, &server, mix, settings)?;
-        report.add(Row::new(&name, goal, Quartiles::exact(count), None));
-    }
-    for (placement, shards) in [
-        (KeyPlacement::OneShard, "one shard"),
-        (KeyPlacement::SeparateShards, "two shards"),
-    ] {
-        let name = format!("user instructions per transaction of 2 keys in {shards}");
-        if settings.skips(&name) {
-            continue;
-        }
-        let (codec, cold_count) =
-            transactions::two_key_codec(TRANSACTION_KEYS, placement, default_shards()?, settings)?;
-        let server = ProfiledServer {
-            command: &trandb,
-            codec: &codec,
-            needs_fill: true,
-        };
-        let count = instructions::per_request(&valgrind, &server, Mix::puts(cold_count), settings)?;
-        report.add(Row::new(&name, Goal::None, Quartiles::exact(count), None));
-    }
     Ok(())
 }
 
@@ -253,8 +207,9 @@ impl PeerComparisons<'_> {
             .load(Mix::gets(self.settings.keys), pipeline_depth)
     }
 
-    fn puts(&self) -> Load {
-        self.settings.load(Mix::puts(self.settings.keys), 1)
+    fn compare_puts(&mut self, peer: &Server, goal: Goal) -> anyhow::Result<()> {
+        let servers = [&self.trandb, peer];
+        compare_puts(self.report, self.settings, peer.name(), [goal; 2], servers)
     }
 
     /// Compares with Redis, or with a fork of it.
@@ -264,14 +219,14 @@ impl PeerComparisons<'_> {
         };
         self.settings.fill(&redis)?;
         self.compare("GET", &redis, self.gets(1), Goal::AtLeast(0.85))?;
-        self.compare("PUT", &redis, self.puts(), Goal::AtLeast(0.85))?;
         let name = format!("{PIPELINE_DEPTH} pipelined GETs");
         self.compare(
             &name,
             &redis,
             self.gets(PIPELINE_DEPTH),
             Goal::AtLeast(0.85),
-        )
+        )?;
+        self.compare_puts(&redis, Goal::AtLeast(0.85))
     }
 
     fn nginx(&mut self) -> anyhow::Result<()> {
@@ -291,7 +246,7 @@ impl PeerComparisons<'_> {
         };
         self.settings.fill(&server)?;
         self.compare("GET", &server, self.gets(1), get_goal)?;
-        self.compare("PUT", &server, self.puts(), put_goal)
+        self.compare_puts(&server, put_goal)
     }
 
     /// Compares GET and PUT with etcd.
@@ -308,7 +263,7 @@ impl PeerComparisons<'_> {
             return Ok(());
         };
         self.compare("GET", &etcd, self.gets(1), Goal::None)?;
-        self.compare("PUT", &etcd, self.puts(), Goal::None)
+        self.compare_puts(&etcd, Goal::None)
     }
 }
 
@@ -346,7 +301,7 @@ fn bytes_per_key(server: &Server, settings: &Settings) -> anyhow::Result<f64> {
     .load(Mix::fill(1).with_limit(10_000), 1);
     let mut fill = settings.load(Mix::fill(MEMORY_KEYS), 1);
     fill.duration = MEMORY_FILL_TIMEOUT;
-    let codec = server.protocol.codec(settings.value_size);
+    let codec = server.protocol.without_ids().codec(settings.value_size);
     load::run(&server.address(), &*codec, &warm_up)?.ensure_success()?;
     let before = server.resident_bytes()?;
     let result = load::run(&server.address(), &*codec, &fill)?.ensure_success()?;

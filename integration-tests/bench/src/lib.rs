@@ -8,7 +8,7 @@
 //! - [`process`], [`servers`] and [`baseline`] start the measured servers.
 //! - [`compare`], [`stats`] and [`report`] turn measurements into ratios and verdicts.
 //! - [`goals`], [`transactions`], [`transfers`], [`cluster`], [`disk`], [`access`], [`keys`], [`ranges`],
-//!   [`shards`], [`partitions`], [`instructions`] and [`checker`] are the benchmarks.
+//!   [`shards`], [`partitions`], [`counts`] and [`checker`] are the benchmarks.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -20,9 +20,9 @@ pub mod baseline;
 pub mod checker;
 pub mod cluster;
 pub mod compare;
+pub mod counts;
 pub mod disk;
 pub mod goals;
-pub mod instructions;
 pub mod keys;
 pub mod load;
 pub mod partitions;
@@ -30,6 +30,7 @@ pub mod process;
 pub mod protocol;
 pub mod ranges;
 pub mod report;
+mod routes;
 pub mod servers;
 pub mod shards;
 pub mod stats;

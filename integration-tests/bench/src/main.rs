@@ -12,7 +12,7 @@ use trandb_bench::{
     baseline::Baseline,
     checker, cluster,
     compare::Settings,
-    disk, goals, keys,
+    counts, disk, goals, keys,
     load::{self, Load, LoopMode},
     partitions, process,
     protocol::Protocol,
@@ -38,9 +38,15 @@ struct Arguments {
 enum Command {
     /// Measure the goals that need no other servers (default)
     ///
-    /// TranDB is compared with minimal servers in axum and hyper. With valgrind, the instructions
-    /// per request are counted as well.
+    /// TranDB is compared with minimal servers in axum and hyper. With valgrind, the rows of
+    /// `counts` follow.
     Goals(MeasureArguments),
+    /// Count the server's instructions and allocations per request
+    ///
+    /// --keys, --pairs and --window-ms do not apply.
+    ///
+    /// Debian package: valgrind
+    Counts(MeasureArguments),
     /// Compare with Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed
     ///
     /// Debian packages: redis-server memcached nginx-light webdis etcd-server
@@ -195,9 +201,9 @@ struct MeasureArguments {
     window_ms: u64,
     #[command(flatten)]
     shape: ShapeArguments,
-    /// Run only measurements whose name in the table contains this text
+    /// Run only measurements whose name in the table contains this text; may be repeated
     #[arg(long)]
-    only: Option<String>,
+    only: Vec<String>,
     /// Print the results as JSON
     #[arg(long)]
     json: bool,
@@ -285,6 +291,7 @@ fn run(command: Command) -> anyhow::Result<bool> {
         } => measure(arguments, |launcher, settings| {
             disk::measure(launcher, settings, &disk)
         }),
+        Command::Counts(arguments) => measure(arguments, counts::measure),
         Command::Access(arguments) => measure(arguments, access::measure),
         Command::Keys(arguments) => measure(arguments, keys::measure),
         Command::Ranges {

@@ -283,7 +283,7 @@ mod tests {
             connections: 32,
             keys: 10_000,
             value_size: 128,
-            only: None,
+            only: Vec::new(),
         };
         let mut report = Report::new(settings);
         let figure = Quartiles::exact(median);

@@ -314,7 +314,7 @@ pub fn start_baseline(baseline: Baseline) -> anyhow::Result<Server> {
     let (name, protocol) = match baseline {
         Baseline::Axum => ("axum, a constant", Protocol::Constant),
         Baseline::Hyper => ("hyper, a constant", Protocol::Constant),
-        Baseline::Plain => ("axum, one RwLock<HashMap>", Protocol::Trandb),
+        Baseline::Plain => ("axum, one RwLock<HashMap>", Protocol::TrandbBare),
     };
     let address = free_address();
     let kind = baseline

@@ -280,7 +280,7 @@ mod tests {
             connections: 1,
             keys: 50,
             value_size: 128,
-            only: None,
+            only: Vec::new(),
         }
     }
 

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-/// Maximum distance of the quartiles, as a share of the median. A larger one makes the result
-/// inconclusive.
+/// Maximum distance of the quartiles, as a share of the median. With a larger one, the median does not
+/// decide a verdict.
 pub const SPREAD_MAX: f64 = 0.10;
 
 /// The median and quartiles of a set of measurements.
@@ -73,26 +73,38 @@ pub enum Verdict {
     Pass,
     /// The goal is missed.
     Fail,
-    /// The measurements vary too much, or the load generator was the bottleneck.
+    /// The goal lies between wide quartiles, or the load generator was the bottleneck.
     Inconclusive,
     /// The measurement has no goal.
     Information,
 }
 
 impl Goal {
-    /// Compares the median with the goal. The verdict is inconclusive if the spread exceeds
-    /// [`SPREAD_MAX`].
+    /// Compares the quartiles with the goal. If the goal lies between them, the median decides, unless the spread
+    /// exceeds [`SPREAD_MAX`].
     pub fn evaluate(self, figure: &Quartiles) -> Verdict {
-        let is_reached = match self {
-            Self::None => return Verdict::Information,
-            Self::AtLeast(goal) => figure.median >= goal,
-            Self::AtMost(goal) => figure.median <= goal,
-        };
-        let is_narrow = figure.spread() <= SPREAD_MAX;
-        match (is_narrow, is_reached) {
-            (false, _) => Verdict::Inconclusive,
-            (true, true) => Verdict::Pass,
-            (true, false) => Verdict::Fail,
+        let quartiles_agree = self.is_met_by(figure.lower) == self.is_met_by(figure.upper);
+        if self == Self::None {
+            Verdict::Information
+        } else if !quartiles_agree && figure.spread() > SPREAD_MAX {
+            Verdict::Inconclusive
+        } else if self.is_met_by(figure.median) {
+            Verdict::Pass
+        } else {
+            Verdict::Fail
+        }
+    }
+
+    /// Returns whether even the better quartile misses the goal.
+    pub fn is_clearly_missed(self, figure: &Quartiles) -> bool {
+        !self.is_met_by(figure.lower) && !self.is_met_by(figure.upper)
+    }
+
+    fn is_met_by(self, value: f64) -> bool {
+        match self {
+            Self::None => true,
+            Self::AtLeast(goal) => value >= goal,
+            Self::AtMost(goal) => value <= goal,
         }
     }
 }
@@ -142,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn wide_spread_makes_verdict_inconclusive() {
+    fn wide_spread_excuses_only_a_goal_between_the_quartiles() {
         let figure = |lower, median, upper| Quartiles {
             lower,
             median,
@@ -151,16 +163,14 @@ mod tests {
         let goal = Goal::AtLeast(1.0);
         assert_eq!(goal.evaluate(&figure(0.98, 1.00, 1.03)), Verdict::Pass);
         assert_eq!(goal.evaluate(&figure(0.97, 0.99, 1.02)), Verdict::Fail);
-        assert_eq!(goal.evaluate(&figure(1.95, 2.00, 2.15)), Verdict::Pass);
-        assert_eq!(
-            goal.evaluate(&figure(1.80, 2.00, 2.21)),
-            Verdict::Inconclusive
-        );
-        assert_eq!(
-            goal.evaluate(&figure(0.45, 0.50, 0.56)),
-            Verdict::Inconclusive
-        );
         let limit = Goal::AtMost(1.0);
+        for (wide, verdicts) in [
+            (figure(1.1, 2.0, 3.0), [Verdict::Pass, Verdict::Fail]),
+            (figure(0.2, 0.5, 0.9), [Verdict::Fail, Verdict::Pass]),
+            (figure(0.5, 0.9, 1.1), [Verdict::Inconclusive; 2]),
+        ] {
+            assert_eq!([goal.evaluate(&wide), limit.evaluate(&wide)], verdicts);
+        }
         assert_eq!(limit.evaluate(&Quartiles::exact(1.0)), Verdict::Pass);
         assert_eq!(limit.evaluate(&Quartiles::exact(1.1)), Verdict::Fail);
         assert_eq!(
@@ -168,6 +178,6 @@ mod tests {
             Verdict::Information
         );
         let nothing = figure(f64::NAN, f64::NAN, f64::NAN);
-        assert_eq!(goal.evaluate(&nothing), Verdict::Inconclusive);
+        assert_eq!(goal.evaluate(&nothing), Verdict::Fail);
     }
 }

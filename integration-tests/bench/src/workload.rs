@@ -88,6 +88,13 @@ impl Values {
         out.extend_from_slice(&self.padding);
     }
 
+    /// Returns the value of `key`.
+    pub fn value(&self, key: u64) -> Vec<u8> {
+        let mut value = Vec::with_capacity(self.size());
+        self.write(key, &mut value);
+        value
+    }
+
     /// Returns whether `bytes` is the value of `key`.
     pub fn matches(&self, key: u64, bytes: &[u8]) -> bool {
         bytes.len() == self.size()

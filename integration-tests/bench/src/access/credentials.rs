@@ -9,7 +9,10 @@ use rustls::{
 use trandb_access::{TokenEntry, trial};
 
 use crate::{
-    protocol::{Codec, KeyValueCodec, Response},
+    protocol::{
+        Codec, KeyValueCodec, Response,
+        client::{Client, ClientCodec, Library},
+    },
     workload::{Request, Values},
 };
 
@@ -75,7 +78,14 @@ impl Credentials {
     }
 }
 
+/// Returns the codec of the Python client with [`TOKEN`].
 pub(super) fn codec_with_token(value_size: usize) -> Box<dyn Codec> {
+    let client = Client::new(Library::Python).with_token(TOKEN);
+    Box::new(ClientCodec::new(client, Values::new(value_size)))
+}
+
+/// Returns the codec of bare requests with [`TOKEN`].
+pub(super) fn bare_codec_with_token(value_size: usize) -> Box<dyn Codec> {
     Box::new(KeyValueCodec::trandb_with_header(
         Values::new(value_size),
         &format!("authorization: Bearer {TOKEN}"),
@@ -85,6 +95,10 @@ pub(super) fn codec_with_token(value_size: usize) -> Box<dyn Codec> {
 struct Encrypted(Box<dyn Codec>, Arc<ClientConfig>);
 
 impl Codec for Encrypted {
+    fn client(&self) -> Option<&Client> {
+        self.0.client()
+    }
+
     fn tls(&self) -> Option<Arc<ClientConfig>> {
         Some(Arc::clone(&self.1))
     }

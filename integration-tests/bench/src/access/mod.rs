@@ -149,7 +149,7 @@ impl Bench<'_> {
         let regular = self.start(&[], Protocol::TrandbTraced.codec(size))?;
         let logged = self.start(&["--slow-log=50ms"], Protocol::TrandbTraced.codec(size))?;
         self.compare(
-            "slow log vs none, both with ids",
+            "slow log vs none, both with request ids",
             Goal::None,
             &logged,
             &regular,
@@ -203,7 +203,8 @@ impl Bench<'_> {
         }
         let limit = format!("{MEMORY_LIMIT_MIB}MiB");
         let flags = ["--tokens", &credentials.tokens, "--memory-limit", &limit];
-        let codec = credentials::codec_with_token(settings.value_size);
+        // With ids, the budget for outcomes would limit the writes under this memory limit.
+        let codec = credentials::bare_codec_with_token(settings.value_size);
         let directory = Directory::new(&std::env::temp_dir())?;
         let mut subject = match setup {
             Setup::OnDisk => {

@@ -154,7 +154,7 @@ fn run(
     acknowledged: &mpsc::Sender<AcknowledgedWrite>,
     mut key: impl FnMut() -> u64,
 ) -> anyhow::Result<()> {
-    let codec = Protocol::Trandb.codec(config.value_size);
+    let codec = Protocol::TrandbBare.codec(config.value_size);
     let mut client = Client {
         addresses: &config.addresses,
         node: number,

@@ -180,7 +180,7 @@ fn run_counted(nodes: &Nodes, settings: &Settings, mix: Mix) -> anyhow::Result<(
         duration: load::DURATION_MAX,
         ..settings.load(mix, 1)
     };
-    let codec = Protocol::Trandb.codec(settings.value_size);
+    let codec = Protocol::TrandbBare.codec(settings.value_size);
     load::run(nodes.addresses().as_slice(), &*codec, &load)?.ensure_success()?;
     Ok(())
 }

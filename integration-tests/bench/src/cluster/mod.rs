@@ -3,9 +3,9 @@
 //! All nodes share both cores with the load generator, so the ratios reflect the CPU time of the
 //! whole cluster. The idle cluster of a comparison keeps running.
 //!
-//! Clients of TranDB are either distributed over all nodes, which forward two thirds of the
-//! requests, or connected to the leaders of their shards. Clients of etcd are connected to its
-//! leader, which is the fastest setup.
+//! Clients of TranDB send the Python client's requests. In the main rows they call the leaders of their shards, as the
+//! client libraries do. In the other rows they are distributed over all nodes, as behind a load balancer. Clients of
+//! etcd are connected to its leader, which is the fastest setup.
 
 mod client;
 mod etcd;
@@ -22,9 +22,10 @@ use self::nodes::Nodes;
 pub(crate) use self::nodes::{http_get, http_post};
 use crate::{
     compare::{Comparison, Ratio, Row, Settings, Side, Window, measure_window},
-    goals::compare,
+    goals::{compare, compare_in},
     load::{self, Load},
     process::{Directory, machine_tcp_sends, sleep},
+    protocol::{Protocol, client::PYTHON_RECEIPT_BATCH},
     report::Report,
     servers::{Peer, Server, ServerLauncher},
     stats::{Goal, Quartiles},
@@ -50,8 +51,15 @@ const OPERATIONS: [&str; 2] = ["reads", "writes"];
 /// The reads of a cluster with `--read-lease`.
 const LEASED_READS: &str = "leased reads";
 
+/// PUTs without an id.
+const BARE_PUTS: &str = "bare PUTs";
+
 fn case_name(operation: &str, peer: &str, clients: usize, at_leaders: bool) -> String {
-    let at = if at_leaders { " at the leaders" } else { "" };
+    let at = if at_leaders {
+        " at the leaders"
+    } else {
+        " at any node"
+    };
     format!("{operation} vs {peer}, {clients} clients{at}")
 }
 
@@ -80,6 +88,7 @@ pub fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result
             &mut report,
         )?;
     }
+    cluster.set_leaders(Some(nodes::leaders(cluster.address())?));
     compare_transactions(settings, shards, [&cluster, &single], &mut report)?;
     Ok(report)
 }
@@ -103,10 +112,18 @@ pub(crate) fn start_on_disk(
     Nodes::start_on_disk(launcher, directory, flags)?.into_server()
 }
 
-/// Starts three nodes of etcd that sync their data in `directory`. Clients are distributed over all nodes.
-pub(crate) fn start_etcd_on_disk(program: &Path, directory: &Path) -> anyhow::Result<Server> {
+/// Starts three nodes of etcd that sync their data in `directory`. Clients call the leader, or else all nodes.
+pub(crate) fn start_etcd_on_disk(
+    program: &Path,
+    directory: &Path,
+    at_leader: bool,
+) -> anyhow::Result<Server> {
     let cluster = etcd::EtcdCluster::new(directory).with_syncs();
-    cluster.with_clients_anywhere().start(program)
+    if at_leader {
+        cluster.start(program)
+    } else {
+        cluster.with_clients_anywhere().start(program)
+    }
 }
 
 /// Starts three nodes of etcd that have all keys.
@@ -135,11 +152,9 @@ fn compare_with_etcd(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let bound_name = |operation, clients| {
-        case_name(
-            &format!("a single node's {operation}"),
-            etcd::NAME,
-            clients,
-            false,
+        format!(
+            "a single node's {operation} vs {}, {clients} clients",
+            etcd::NAME
         )
     };
     let is_skipped = |(operation, clients, at_leaders)| {
@@ -147,7 +162,7 @@ fn compare_with_etcd(
             && settings.skips(&bound_name(operation, clients))
     };
     let skips_leased = cases_of(LEASED_READS).all(is_skipped);
-    if skips_leased && cases().all(is_skipped) {
+    if skips_leased && cases().chain(cases_of(BARE_PUTS)).all(is_skipped) {
         return Ok(());
     }
     let Some(program) = report.find_or_skip(Peer::Etcd) else {
@@ -183,7 +198,8 @@ fn compare_with_etcd(
             compare(report, &settings, &name, Goal::None, [single, &etcd], load)?;
         }
     }
-    Ok(())
+    let goals = [1.8, 2.5].map(Goal::AtLeast);
+    compare_operation(settings, BARE_PUTS, (cluster, &etcd), goals, report)
 }
 
 /// Compares synced writes with etcd. All data directories are in `parent`.
@@ -193,16 +209,12 @@ pub(crate) fn compare_on_disk(
     parent: &Path,
     report: &mut Report,
 ) -> anyhow::Result<()> {
-    let cases = [false, true].map(|at_leaders| {
-        let name = case_name(
-            "synced writes",
-            etcd::NAME,
-            settings.connections,
-            at_leaders,
-        );
-        (name, at_leaders)
+    let cases = [("writes", true), ("writes", false), (BARE_PUTS, true)];
+    let cases = cases.map(|(operation, at_leaders)| {
+        let name = case_name(operation, etcd::NAME, settings.connections, at_leaders);
+        (format!("synced {name}"), protocol(operation), at_leaders)
     });
-    if cases.iter().all(|(name, _)| settings.skips(name)) {
+    if cases.iter().all(|(name, ..)| settings.skips(name)) {
         return Ok(());
     }
     let Some(program) = report.find_or_skip(Peer::Etcd) else {
@@ -210,17 +222,23 @@ pub(crate) fn compare_on_disk(
     };
     let directory = Directory::new(parent)?;
     let mut cluster = start_on_disk(launcher, directory.path(), &[FOUR_SHARDS])?;
-    let etcd = etcd::EtcdCluster::new(directory.path())
-        .with_syncs()
-        .start(&program)?;
+    let etcd = start_etcd_on_disk(&program, directory.path(), true)?;
     settings.fill(&cluster)?;
     settings.fill(&etcd)?;
     let load = settings.load(Mix::puts(settings.keys), 1);
-    for (name, at_leaders) in cases {
+    for (name, protocol, at_leaders) in cases {
         let goal = Goal::AtLeast(if at_leaders { 2.5 } else { 1.8 });
         let leaders = at_leaders.then(|| nodes::leaders(cluster.address()));
         cluster.set_leaders(leaders.transpose()?);
-        compare(report, settings, &name, goal, [&cluster, &etcd], load)?;
+        compare_in(
+            protocol,
+            report,
+            settings,
+            &name,
+            goal,
+            [&cluster, &etcd],
+            load,
+        )?;
     }
     Ok(())
 }
@@ -234,7 +252,7 @@ fn cases() -> impl Iterator<Item = (&'static str, usize, bool)> {
 /// Returns the [`cases`] of one operation.
 fn cases_of(operation: &str) -> impl Iterator<Item = (&str, usize, bool)> {
     let clients = CLIENT_COUNTS.into_iter();
-    clients.flat_map(move |count| [false, true].map(|at_leaders| (operation, count, at_leaders)))
+    clients.flat_map(move |count| [true, false].map(|at_leaders| (operation, count, at_leaders)))
 }
 
 /// Compares two servers in the [`cases`] of `operation`. The goals are for clients anywhere, and at the leaders.
@@ -255,7 +273,8 @@ fn compare_operation(
         ours.set_leaders(leaders.transpose()?);
         let name = case_name(operation, peer.name(), connections, at_leaders);
         let load = settings.load(mix, 1);
-        let result = compare(
+        let result = compare_in(
+            protocol(operation),
             report,
             &settings,
             &name,
@@ -278,7 +297,7 @@ fn compare_transactions(
     report: &mut Report,
 ) -> anyhow::Result<()> {
     let name = format!(
-        "transactions of 2 keys in 2 shards vs {}, {} clients",
+        "transactions of 2 keys in 2 shards vs {}, {} clients at the leaders",
         single.name(),
         settings.connections
     );
@@ -357,7 +376,11 @@ fn count_sends(
     const CLIENT_SENDS: f64 = 2.0;
     let codec = cluster.protocol.codec(settings.value_size);
     for (operation, connections, at_leaders) in cases() {
-        let at = if at_leaders { " at the leaders" } else { "" };
+        let at = if at_leaders {
+            " at the leaders"
+        } else {
+            " at any node"
+        };
         let name =
             format!("sends between nodes per request: {operation}, {connections} clients{at}");
         if settings.skips(&name) {
@@ -372,10 +395,12 @@ fn count_sends(
         let before = machine_tcp_sends()?;
         let result = load::run(cluster.targets(), &*codec, &load)?.ensure_success()?;
         let sends = (machine_tcp_sends()? - before) as f64 / result.succeeded as f64;
+        let receipt_batches =
+            f64::from(load.mix.writes_percent) / 100.0 / PYTHON_RECEIPT_BATCH as f64;
         report.add(Row::new(
             &name,
             Goal::None,
-            Quartiles::exact(sends - CLIENT_SENDS),
+            Quartiles::exact(sends - CLIENT_SENDS * (1.0 + receipt_batches)),
             None,
         ));
     }
@@ -383,9 +408,16 @@ fn count_sends(
     Ok(())
 }
 
+fn protocol(operation: &str) -> Protocol {
+    match operation {
+        BARE_PUTS => Protocol::TrandbBare,
+        _ => Protocol::Trandb,
+    }
+}
+
 fn mix(operation: &str, settings: &Settings) -> Mix {
     match operation {
-        "writes" => Mix::puts(settings.keys),
+        "writes" | BARE_PUTS => Mix::puts(settings.keys),
         _ => Mix::gets(settings.keys),
     }
 }

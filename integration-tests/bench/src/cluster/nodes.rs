@@ -201,7 +201,7 @@ impl Nodes {
 }
 
 /// Returns the client address of each shard's leader, according to the node at `address`.
-pub(super) fn leaders(address: SocketAddr) -> anyhow::Result<Vec<SocketAddr>> {
+pub(crate) fn leaders(address: SocketAddr) -> anyhow::Result<Vec<SocketAddr>> {
     let status = status(address)?;
     let mut shards: Vec<_> = status.groups.iter().filter(|g| g.shard.is_some()).collect();
     shards.sort_unstable_by_key(|group| group.shard);

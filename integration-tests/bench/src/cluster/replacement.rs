@@ -61,7 +61,7 @@ pub fn replacement(
         duration: load::DURATION_MAX,
         ..settings.load(Mix::fill((megabytes << 20) / u64::from(value_bytes)), 1)
     };
-    let codec = Protocol::Trandb.codec(usize::try_from(value_bytes)?);
+    let codec = Protocol::TrandbBare.codec(usize::try_from(value_bytes)?);
     load::run(nodes.addresses().as_slice(), &*codec, &fill)?.ensure_success()?;
 
     let keys = settings.keys;

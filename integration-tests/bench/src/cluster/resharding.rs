@@ -109,7 +109,7 @@ fn double(launcher: &ServerLauncher, settings: &Settings, keys: u64) -> anyhow::
     let nodes = Nodes::start(launcher, &[super::FOUR_SHARDS])?;
     let (addresses, codec) = (
         nodes.addresses(),
-        Protocol::Trandb.codec(settings.value_size),
+        Protocol::TrandbBare.codec(settings.value_size),
     );
     let run = |load: Load| load::run(addresses.as_slice(), &*codec, &load)?.ensure_success();
     let visit_all_keys = |writes_percent| {

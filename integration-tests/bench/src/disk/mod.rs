@@ -17,12 +17,11 @@ use self::store::{Store, read_all, write_all};
 use crate::{
     cluster,
     compare::{Row, Settings},
-    goals::compare,
+    goals::{compare_puts, put_row_names},
     report::Report,
     servers::{Peer, ServerLauncher},
     stats::{Goal, Quartiles},
     system,
-    workload::Mix,
 };
 
 /// Number of clients in the comparisons of writes.
@@ -122,8 +121,8 @@ fn compare_writes(
         ("always", Goal::AtLeast(1.0)),
         ("everysec", Goal::AtLeast(0.95)),
     ] {
-        let name = format!("PUT vs redis-server, fsync {fsync}");
-        if settings.skips(&name) {
+        let name = format!("redis-server, fsync {fsync}");
+        if put_row_names(&name).iter().all(|row| settings.skips(row)) {
             continue;
         }
         let Some(program) = report.find_or_skip(Peer::Redis) else {
@@ -136,8 +135,7 @@ fn compare_writes(
         let (trandb, redis) = (stores[0].start()?, stores[1].start()?);
         settings.fill(&trandb)?;
         settings.fill(&redis)?;
-        let load = settings.load(Mix::puts(settings.keys), 1);
-        compare(report, settings, &name, goal, [&trandb, &redis], load)?;
+        compare_puts(report, settings, &name, [goal; 2], [&trandb, &redis])?;
         // SIGKILL would leave the child process of an AOF rewrite running.
         redis.stop()?;
     }

@@ -139,7 +139,7 @@ fn visit_all(server: &Server, settings: &Settings, mix: Mix) -> anyhow::Result<L
         duration: load::DURATION_MAX,
         ..settings.load(mix, PIPELINE_DEPTH)
     };
-    let codec = server.protocol.codec(settings.value_size);
+    let codec = server.protocol.without_ids().codec(settings.value_size);
     let result = load::run(server.addresses(), &*codec, &load)?.ensure_success()?;
     ensure!(
         result.succeeded == mix.keys,

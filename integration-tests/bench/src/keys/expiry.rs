@@ -28,7 +28,7 @@ pub(super) fn measure(launcher: &ServerLauncher, settings: &Settings) -> anyhow:
     let (plain, expiring) = (launcher.trandb(&[])?, launcher.trandb(&[])?);
     let plain_bytes = fill(
         &plain,
-        &*Protocol::Trandb.codec(settings.value_size),
+        &*Protocol::TrandbBare.codec(settings.value_size),
         settings,
     )?;
     let began = Instant::now();

@@ -7,7 +7,10 @@ mod watchers;
 use crate::{
     compare::{Comparison, Ratio, Row, Settings, Side},
     load::Load,
-    protocol::{AdditionCodec, Codec, Protocol},
+    protocol::{
+        Codec, Protocol,
+        client::{ClientCodec, Library},
+    },
     report::Report,
     servers::{Server, ServerLauncher},
     stats::Goal,
@@ -50,6 +53,7 @@ fn writers<'a>(server: &'a Server, codec: &'a dyn Codec, settings: &Settings) ->
 
 fn hot_key(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let puts = Protocol::Trandb.codec(settings.value_size);
+    let additions = ClientCodec::for_additions(Library::Python);
     let servers = [
         ("1 core", launcher.trandb(&[])?),
         ("2 cores", launcher.trandb_on_both_cores()?),
@@ -59,7 +63,7 @@ fn hot_key(launcher: &ServerLauncher, settings: &Settings) -> anyhow::Result<Vec
             name: &format!("additions to a hot key vs PUTs, {cores}"),
             goal: Goal::AtLeast(0.7),
             ratio: Ratio::Throughput,
-            ours: writers(server, &AdditionCodec, settings),
+            ours: writers(server, &additions, settings),
             peer: writers(server, &*puts, settings),
         };
         comparison.run(settings)

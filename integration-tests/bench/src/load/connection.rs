@@ -2,6 +2,8 @@
 //!
 //! Responses arrive in the order of the requests, so a response belongs to the oldest pending
 //! request.
+//!
+//! A client's batch of receipts follows the response that fills it. The batch takes time, but counts as no request.
 
 use std::{
     collections::VecDeque,
@@ -10,11 +12,14 @@ use std::{
     time::Instant,
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use mio::{Interest, Registry, Token};
 
 use super::{result::Counters, stream::Stream};
-use crate::{protocol::Codec, workload::Request};
+use crate::{
+    protocol::{Codec, parse_response},
+    workload::Request,
+};
 
 /// Initial size of the receive buffer.
 const INBOUND_BYTES: usize = 64 * 1024;
@@ -25,7 +30,8 @@ const INBOUND_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A request without a response.
 struct PendingRequest {
-    request: Request,
+    /// `None` for a batch of receipts.
+    request: Option<Request>,
     /// Start of the latency measurement.
     start: Instant,
 }
@@ -79,7 +85,10 @@ impl Connection {
     pub(super) fn push(&mut self, request: Request, start: Instant, codec: &dyn Codec) {
         codec.encode_nth(self.request_count, request, &mut self.outbound);
         self.request_count += 1;
-        self.pending.push_back(PendingRequest { request, start });
+        self.pending.push_back(PendingRequest {
+            request: Some(request),
+            start,
+        });
     }
 
     /// Sends queued bytes until the socket would block.
@@ -152,12 +161,22 @@ impl Connection {
                 }
                 continue;
             };
-            let Some(response) = codec.decode(oldest.request, bytes)? else {
+            let Some(request) = oldest.request else {
+                let Some(response) = parse_response(bytes)? else {
+                    break;
+                };
+                let text = String::from_utf8_lossy(response.body);
+                ensure!(response.status == 200, "receipts were refused: {text}");
+                start += response.length;
+                self.pending.pop_front();
+                continue;
+            };
+            let Some(response) = codec.decode(request, bytes)? else {
                 break;
             };
             start += response.length;
             counters.count(
-                oldest.request,
+                request,
                 response.error,
                 now.saturating_duration_since(oldest.start),
             );
@@ -165,6 +184,16 @@ impl Connection {
         }
         self.inbound.copy_within(start..self.received, 0);
         self.received -= start;
+        if codec
+            .client()
+            .is_some_and(|client| client.acknowledge(&mut self.outbound))
+        {
+            self.pending.push_back(PendingRequest {
+                request: None,
+                start: now,
+            });
+            self.flush()?;
+        }
         Ok(())
     }
 }

@@ -41,6 +41,9 @@ pub fn run<'a>(
             "a load on leaders must be a closed loop without a number of requests"
         );
     }
+    if let Some(client) = codec.client() {
+        client.drop_receipts();
+    }
     let poll = Poll::new()?;
     let connections = addresses
         .iter()
@@ -155,7 +158,8 @@ impl Generator<'_> {
         }
         let connection = &mut self.connections[index];
         let requests = self.requests.by_ref();
-        let accepted = requests.filter(|request| self.targets.accepts(index, request.key));
+        let accepted =
+            requests.filter(|request| self.targets.accepts(index, self.codec.first_key(*request)));
         for request in accepted.take(self.pipeline_depth) {
             connection.push(request, now, self.codec);
         }

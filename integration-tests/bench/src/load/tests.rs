@@ -48,7 +48,7 @@ fn puts(requests: u64) -> Load {
 }
 
 fn run_load(address: SocketAddr, load: &Load) -> anyhow::Result<LoadResult> {
-    run(&address, &*Protocol::Trandb.codec(VALUE_BYTES), load)
+    run(&address, &*Protocol::TrandbBare.codec(VALUE_BYTES), load)
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn leaders_get_keys_of_their_shard() {
 #[test]
 fn leaders_reject_counted_loads() {
     let leaders = [SocketAddr::from(([127, 0, 0, 1], 1))];
-    let codec = Protocol::Trandb.codec(VALUE_BYTES);
+    let codec = Protocol::TrandbBare.codec(VALUE_BYTES);
     let error = run(Targets::Leaders(&leaders), &*codec, &puts(1)).unwrap_err();
     assert!(error.to_string().contains("closed loop"), "{error}");
 }

@@ -1,4 +1,7 @@
 //! The clients of the tenants. All of them share the calling thread.
+//!
+//! They send the requests of the Python client. A request goes to the leader of its key or prefix. Requests about
+//! snapshots go to the nodes in turn.
 
 use std::{
     net::SocketAddr,
@@ -7,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use fastrand::Rng;
 use hdrhistogram::Histogram;
 use serde_json::{Value as Json, json};
@@ -20,7 +24,11 @@ use tokio::{
 
 use crate::{
     load::{DRAIN_TIMEOUT, LoadResult, thread_cpu_time},
-    protocol::parse_response,
+    protocol::{
+        client::{Client, Commit, Library},
+        parse_response,
+    },
+    routes::Routes,
 };
 
 /// Enough tenants to use nearly all of 64 shards.
@@ -77,7 +85,9 @@ struct Tenant {
 /// Operations of random tenants on one cluster.
 pub(super) struct Generator {
     runtime: Runtime,
-    addresses: Vec<SocketAddr>,
+    /// The routes of the requests before and after the measurements.
+    setup_routes: Routes,
+    python: Arc<Client>,
     tenants: Arc<[Tenant]>,
     random: Rng,
 }
@@ -88,20 +98,24 @@ impl Generator {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
+        let (setup_routes, python) = (
+            Routes::any_node(addresses),
+            Arc::new(Client::new(Library::Python)),
+        );
         let tenants = block_on(&runtime, SETUP_TIMEOUT, async {
-            let (mut connection, mut tenants) = (Connection::open(addresses[0]).await?, Vec::new());
+            let mut caller = Caller::connect(&setup_routes, &python).await?;
+            let mut tenants = Vec::new();
             for number in 0..TENANTS {
                 let (prefix, text) = (format!("tenant/{number}/"), "v".repeat(value_bytes));
-                let mut writes = Vec::new();
+                let mut commit = Commit::default();
                 for (folder, text) in [("account", "0"), ("plain", &text), ("fixed", &text)] {
-                    writes.extend(
-                        (0..FOLDER_KEYS).map(|key| put(&format!("{prefix}{folder}/{key}"), text)),
-                    );
+                    for key in 0..FOLDER_KEYS {
+                        commit.put(&format!("{prefix}{folder}/{key}"), text.as_bytes());
+                    }
                 }
-                connection
-                    .post("/transactions", &json!({"writes": writes}))
-                    .await?;
-                let fixed = connection.read_folder(&prefix, "fixed").await?;
+                python.commit(&commit, &mut caller.request);
+                caller.call(None).await?;
+                let fixed = caller.read_folder(&prefix, "fixed").await?;
                 tenants.push(Tenant {
                     prefix,
                     text,
@@ -112,43 +126,34 @@ impl Generator {
         })?;
         Ok(Self {
             runtime,
-            addresses: addresses.to_vec(),
+            setup_routes,
+            python,
             tenants: tenants.into(),
             random: Rng::with_seed(1),
         })
     }
 
-    /// Runs `clients` clients for `duration`. They are assigned to the nodes in turn. A single client uses all nodes.
+    /// Runs `clients` clients for `duration`.
     pub(super) fn run(
         &mut self,
+        routes: &Routes,
         operation: Operation,
         clients: usize,
         duration: Duration,
     ) -> anyhow::Result<LoadResult> {
-        let nodes_per_client = if clients == 1 {
-            self.addresses.len()
-        } else {
-            1
-        };
         let (start, cpu_before, mut latency) =
             (Instant::now(), thread_cpu_time()?, Histogram::new(3)?);
         block_on(&self.runtime, duration + DRAIN_TIMEOUT, async {
             let mut runs = JoinSet::new();
-            for client in 0..clients {
-                let mut connections = Vec::new();
-                for address in self
-                    .addresses
-                    .iter()
-                    .cycle()
-                    .skip(client)
-                    .take(nodes_per_client)
-                {
-                    connections.push(Connection::open(*address).await?);
-                }
+            for turn in 0..clients {
+                let caller = Caller {
+                    turn,
+                    ..Caller::connect(routes, &self.python).await?
+                };
                 let (tenants, random) = (Arc::clone(&self.tenants), self.random.fork());
                 runs.spawn(run_client(
                     operation,
-                    connections,
+                    caller,
                     tenants,
                     random,
                     start + duration,
@@ -177,9 +182,9 @@ impl Generator {
     /// Fails if transfers have changed the total of a tenant's accounts.
     pub(super) fn check_totals(&self) -> anyhow::Result<()> {
         block_on(&self.runtime, SETUP_TIMEOUT, async {
-            let mut connection = Connection::open(self.addresses[0]).await?;
+            let mut caller = Caller::connect(&self.setup_routes, &self.python).await?;
             for Tenant { prefix, .. } in &*self.tenants {
-                let page = connection.read_folder(prefix, "account").await?;
+                let page = caller.read_folder(prefix, "account").await?;
                 let balances = (0..FOLDER_KEYS).map(|key| balance(&page["values"][key]));
                 let total = balances.sum::<anyhow::Result<i64>>()?;
                 ensure!(total == 0, "the total of {prefix} is {total} instead of 0");
@@ -201,39 +206,56 @@ fn block_on<T>(
 /// Begins operations until `end`, and returns their latencies.
 async fn run_client(
     operation: Operation,
-    mut connections: Vec<Connection>,
+    mut caller: Caller,
     tenants: Arc<[Tenant]>,
     mut random: Rng,
     end: Instant,
 ) -> anyhow::Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     while Instant::now() < end {
-        let (start, turn) = (Instant::now(), latencies.len() % connections.len());
+        let start = Instant::now();
         let tenant = &tenants[random.usize(..tenants.len())];
-        connections[turn]
-            .run(operation, tenant, &mut random)
-            .await?;
+        caller.run(operation, tenant, &mut random).await?;
         latencies.push(start.elapsed());
     }
     Ok(latencies)
 }
 
-fn put(key: &str, text: &str) -> Json {
-    json!({"op": "put", "key": key, "text": text})
-}
-
+/// Parses a row of a page, which has text, or a read of a transaction, which has base64.
 fn balance(row: &Json) -> anyhow::Result<i64> {
-    let balance = row["text"].as_str().and_then(|text| text.parse().ok());
-    balance.with_context(|| format!("{row} is no account"))
+    let value = match row["value"].as_str() {
+        Some(value) => BASE64.decode(value)?,
+        None => row["text"].as_str().unwrap_or_default().into(),
+    };
+    trandb_common::mutation::parse_integer(&value).with_context(|| format!("{row} is no account"))
 }
 
-struct Connection(TcpStream);
+/// A client with one request at a time.
+struct Caller {
+    /// A connection to each node.
+    streams: Vec<TcpStream>,
+    routes: Routes,
+    turn: usize,
+    python: Arc<Client>,
+    /// The next request.
+    request: Vec<u8>,
+}
 
-impl Connection {
-    async fn open(address: SocketAddr) -> anyhow::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Self(stream))
+impl Caller {
+    async fn connect(routes: &Routes, python: &Arc<Client>) -> anyhow::Result<Self> {
+        let mut streams = Vec::new();
+        for address in &routes.addresses {
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            streams.push(stream);
+        }
+        Ok(Self {
+            streams,
+            routes: routes.clone(),
+            turn: 0,
+            python: Arc::clone(python),
+            request: Vec::new(),
+        })
     }
 
     async fn run(
@@ -250,8 +272,9 @@ impl Connection {
         let key = random.usize(..FOLDER_KEYS);
         match operation {
             Operation::Write => {
-                let key = format!("{prefix}plain/{key}").replace('/', "%2F");
-                self.call("PUT", &format!("/keys/{key}"), text).await?;
+                let key = format!("{prefix}plain/{key}");
+                self.python.put(&key, text.as_bytes(), &mut self.request);
+                self.call(Some(&key)).await?;
             }
             Operation::Transfer => {
                 let other = (key + random.usize(1..FOLDER_KEYS)) % FOLDER_KEYS;
@@ -263,16 +286,22 @@ impl Connection {
                 ensure!(page == *fixed, "a page has changed to {page}");
             }
             Operation::RangeCheck => {
-                let write = put(&format!("{prefix}plain/{key}"), text);
-                let body = json!({"checks": [fixed["range"]], "writes": [write]});
-                self.post("/transactions", &body).await?;
+                let (key, mut commit) = (format!("{prefix}plain/{key}"), Commit::default());
+                commit.check(&fixed["range"].to_string());
+                commit.put(&key, text.as_bytes());
+                self.python.commit(&commit, &mut self.request);
+                self.call(Some(&key)).await?;
             }
             Operation::Snapshot => {
-                let opened = self.post("/snapshots", &json!({"prefix": prefix})).await?;
+                let body = json!({"prefix": prefix, "ttl": 60}).to_string();
+                self.python.post("/snapshots", &body, &mut self.request);
+                let opened: Json = self.call(None).await?.parse()?;
                 let id = opened["snapshot"]
                     .as_str()
                     .context("a snapshot has no id")?;
-                self.call("DELETE", &format!("/snapshots/{id}"), "").await?;
+                self.python
+                    .delete(&format!("/snapshots/{id}"), &mut self.request);
+                self.call(None).await?;
             }
         }
         Ok(())
@@ -280,62 +309,60 @@ impl Connection {
 
     /// Moves 1 between two accounts. Returns `false` after a conflict.
     async fn try_transfer(&mut self, from: &str, to: &str) -> anyhow::Result<bool> {
-        let read = self.get(&format!("/values?key={from}&key={to}")).await?;
-        let (mut checks, mut writes) = (Vec::new(), Vec::new());
-        for (key, row, amount) in [(from, &read["values"][0], -1), (to, &read["values"][1], 1)] {
+        self.python.get_many(&[from, to], &mut self.request);
+        let read: Json = self.call(Some(from)).await?.parse()?;
+        let mut commit = Commit::default();
+        for (key, row, amount) in [(from, &read["reads"][0], -1), (to, &read["reads"][1], 1)] {
             ensure!(row["key"] == key, "{row} is not {key}");
-            checks.push(json!({"key": key, "version": row["version"]}));
-            writes.push(put(key, &(balance(row)? + amount).to_string()));
+            commit.check_version(key, row["version"].as_str().context("no version")?);
+            commit.put(key, (balance(row)? + amount).to_string().as_bytes());
         }
-        let body = json!({"checks": checks, "writes": writes}).to_string();
-        let (status, body) = self.send("POST", "/transactions", &body).await?;
+        self.python.commit(&commit, &mut self.request);
+        let (status, body) = self.send(Some(from)).await?;
         ensure!(matches!(status, 200 | 409), "a transfer: {status} {body}");
         Ok(status == 200)
     }
 
     async fn read_folder(&mut self, tenant: &str, folder: &str) -> anyhow::Result<Json> {
-        let page = self
-            .get(&format!("/values?prefix={tenant}{folder}/"))
-            .await?;
+        let prefix = format!("{tenant}{folder}/");
+        self.python.page(&prefix, &mut self.request);
+        let page: Json = self.call(Some(&prefix)).await?.parse()?;
         let keys = page["values"].as_array().map(Vec::len);
         ensure!(keys == Some(FOLDER_KEYS), "{page} is not a whole folder");
         Ok(page)
     }
 
-    async fn get(&mut self, path: &str) -> anyhow::Result<Json> {
-        Ok(self.call("GET", path, "").await?.parse()?)
-    }
-
-    async fn post(&mut self, path: &str, body: &Json) -> anyhow::Result<Json> {
-        Ok(self.call("POST", path, &body.to_string()).await?.parse()?)
-    }
-
-    /// Sends a request that must succeed. Returns the body of its response.
-    async fn call(&mut self, method: &str, path: &str, body: &str) -> anyhow::Result<String> {
-        let (status, body) = self.send(method, path, body).await?;
-        ensure!(status < 300, "{method} {path}: {status} {body}");
+    /// Sends the request, which must succeed. Returns the body of its response.
+    async fn call(&mut self, key: Option<&str>) -> anyhow::Result<String> {
+        let (status, body) = self.send(key).await?;
+        ensure!(status < 300, "unexpected response: {status} {body}");
         Ok(body)
     }
 
-    async fn send(
-        &mut self,
-        method: &str,
-        path: &str,
-        body: &str,
-    ) -> anyhow::Result<(u16, String)> {
-        let length = body.len();
-        let headers = match method {
-            "POST" => format!("content-type: application/json\r\ncontent-length: {length}\r\n"),
-            "PUT" => format!("content-length: {length}\r\n"),
-            _ => String::new(),
-        };
-        let request = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n{body}");
-        self.0.write_all(request.as_bytes()).await?;
+    /// Sends the request to the leader of `key`, and then the receipts that are due.
+    async fn send(&mut self, key: Option<&str>) -> anyhow::Result<(u16, String)> {
+        self.turn = (self.turn + 1) % self.streams.len();
+        let node = key
+            .and_then(|key| self.routes.leader(key))
+            .unwrap_or(self.turn);
+        let response = self.exchange(node).await?;
+        if self.python.acknowledge(&mut self.request) {
+            let (status, body) = self.exchange(node).await?;
+            ensure!(status == 200, "receipts were refused: {body}");
+        }
+        Ok(response)
+    }
+
+    async fn exchange(&mut self, node: usize) -> anyhow::Result<(u16, String)> {
+        let stream = &mut self.streams[node];
+        stream.write_all(&self.request).await?;
+        self.request.clear();
         let mut inbound = Vec::with_capacity(4096);
         loop {
-            let bytes = self.0.read_buf(&mut inbound).await?;
+            let bytes = stream.read_buf(&mut inbound).await?;
             ensure!(bytes > 0, "the server closed a connection");
             if let Some(response) = parse_response(&inbound)? {
+                self.python.keep_receipt(&response);
                 return Ok((response.status, str::from_utf8(response.body)?.to_owned()));
             }
         }

@@ -8,6 +8,7 @@ mod generator;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use trandb_common::Partitioning;
 
 use self::generator::{Generator, Operation};
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
     compare::{Ratio, Row, Settings, Window, WindowMeter, evaluate},
     process::sleep,
     report::Report,
+    routes::Routes,
     servers::{Server, ServerLauncher},
     stats::Goal,
 };
@@ -24,6 +26,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 /// Time after a load in which its finalizes end.
 const LINGER_TIME: Duration = Duration::from_millis(50);
+
+/// The pattern that makes each tenant a partition.
+const PATTERN: &str = "tenant/*/";
 
 /// The placement of keys in a number of shards.
 #[derive(Clone, Copy)]
@@ -61,7 +66,7 @@ impl Placement {
     fn start(self, launcher: &ServerLauncher) -> anyhow::Result<Server> {
         let (shards, patterns): (_, &[_]) = match self {
             Self::Scattered(shards) => (shards, &[]),
-            Self::Partitioned(shards) => (shards, &["--partition", "tenant/*/"]),
+            Self::Partitioned(shards) => (shards, &["--partition", PATTERN]),
         };
         cluster::start_with(
             launcher,
@@ -132,6 +137,7 @@ fn compare(
 struct Side {
     server: Server,
     generator: Generator,
+    partitioning: Partitioning,
     /// The share of one core that the cluster takes without clients.
     idle_share: f64,
 }
@@ -156,6 +162,10 @@ impl Side {
         Ok(Self {
             server,
             generator,
+            partitioning: match placement {
+                Placement::Scattered(_) => Partitioning::NONE,
+                Placement::Partitioned(_) => Partitioning::new([PATTERN])?,
+            },
             idle_share,
         })
     }
@@ -171,8 +181,11 @@ impl Side {
         } else {
             settings.connections
         };
+        let routes = Routes::find_leaders(self.server.addresses(), self.partitioning.clone())?;
         let meter = WindowMeter::start(&self.server)?;
-        let result = self.generator.run(operation, clients, settings.window)?;
+        let result = self
+            .generator
+            .run(&routes, operation, clients, settings.window)?;
         sleep(LINGER_TIME);
         let mut window = meter.finish(&result)?;
         window.cpu_us *= 1.0 - self.idle_share / window.server_share;

@@ -4,7 +4,7 @@
 
 use anyhow::{Context, bail};
 
-use super::{Codec, Response, ResponseError, first_line, holds_prefix};
+use super::{Client, Codec, Library, Response, ResponseError, first_line, holds_prefix};
 use crate::workload::{KeyPrefix, Operation, Request, Values, key_text};
 
 /// The response body of servers with a constant response: 128 bytes.
@@ -18,6 +18,8 @@ pub(crate) struct HttpResponse<'a> {
     /// Length of head and body in bytes.
     pub(crate) length: usize,
     pub(crate) status: u16,
+    /// The header `Trandb-Receipt`.
+    pub(crate) receipt: Option<&'a str>,
     pub(crate) body: &'a [u8],
 }
 
@@ -35,11 +37,14 @@ pub(crate) fn parse_response(input: &[u8]) -> anyhow::Result<Option<HttpResponse
     if status < 200 {
         bail!("unexpected interim response with status {status}");
     }
-    let length = head
-        .headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("content-length"))
-        .and_then(|header| std::str::from_utf8(header.value).ok()?.parse().ok());
+    let header = |name| {
+        let header = head
+            .headers
+            .iter()
+            .find(|header| header.name.eq_ignore_ascii_case(name))?;
+        std::str::from_utf8(header.value).ok()
+    };
+    let length = header("content-length").and_then(|length| length.parse().ok());
     let body_bytes: usize = match (length, status) {
         (Some(length), _) => length,
         (None, 204 | 304) => 0,
@@ -51,6 +56,7 @@ pub(crate) fn parse_response(input: &[u8]) -> anyhow::Result<Option<HttpResponse
     Ok(Some(HttpResponse {
         length: head_bytes + body_bytes,
         status,
+        receipt: header("trandb-receipt"),
         body,
     }))
 }
@@ -154,7 +160,7 @@ impl Codec for KeyValueCodec {
     }
 }
 
-/// The codec that turns every request into an addition to one key of TranDB.
+/// The codec that turns every request into a bare addition to one key of TranDB.
 pub(crate) struct AdditionCodec;
 
 impl Codec for AdditionCodec {
@@ -171,17 +177,26 @@ impl Codec for AdditionCodec {
 }
 
 /// The codec that reads a prefix of TranDB with its values. The key of a request is the number of a [`KeyPrefix`].
-pub(crate) struct PrefixCodec(pub(crate) Values);
+pub(crate) struct PrefixCodec {
+    client: Client,
+    values: Values,
+}
+
+impl PrefixCodec {
+    pub(crate) fn new(values: Values) -> Self {
+        let client = Client::new(Library::Python);
+        Self { client, values }
+    }
+}
 
 impl Codec for PrefixCodec {
     fn encode(&self, request: Request, out: &mut Vec<u8>) {
-        out.extend_from_slice(b"GET /values?prefix=");
-        out.extend_from_slice(&KeyPrefix(request.key).text());
-        out.extend_from_slice(b" HTTP/1.1\r\nhost: localhost\r\n\r\n");
+        let prefix = KeyPrefix(request.key).text();
+        self.client.page(&String::from_utf8_lossy(&prefix), out);
     }
 
     fn decode(&self, request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
-        let is_correct = |body: &[u8]| holds_prefix(body, KeyPrefix(request.key), &self.0);
+        let is_correct = |body: &[u8]| holds_prefix(body, KeyPrefix(request.key), &self.values);
         Ok(parse_response(input)?.map(|response| response.check(is_correct)))
     }
 }

@@ -5,10 +5,11 @@
 //! Invariants:
 //!
 //! - Encoding copies prepared bytes and does not allocate, apart from growing the output buffer.
-//!   The codecs for etcd and for transfers are the exception.
+//!   The codecs for etcd and for the requests of TranDB's clients are the exception.
 //! - Decoding consumes only complete responses. So the result does not depend on how the stream is
 //!   split into reads.
 
+pub mod client;
 mod etcd_grpc;
 mod etcd_json;
 mod etcd_messages;
@@ -30,6 +31,7 @@ pub(crate) use self::{
     http::{AdditionCodec, KeyValueCodec, PrefixCodec, parse_response},
 };
 
+use self::client::{Client, ClientCodec, Library};
 use crate::workload::{KEY_BYTES, KeyPrefix, Request, Values, key_text};
 
 /// A complete response at the front of a receive buffer.
@@ -72,6 +74,16 @@ pub trait Codec: Send + Sync {
     /// Appends the encoded `request` to `out`.
     fn encode(&self, request: Request, out: &mut Vec<u8>);
 
+    /// Returns the client that collects the receipts, if writes have ids.
+    fn client(&self) -> Option<&Client> {
+        None
+    }
+
+    /// Returns the number of the key by which a client routes `request`.
+    fn first_key(&self, request: Request) -> u64 {
+        request.key
+    }
+
     /// Returns the TLS settings, if connections are encrypted.
     fn tls(&self) -> Option<Arc<ClientConfig>> {
         None
@@ -110,9 +122,13 @@ pub trait Codec: Send + Sync {
 /// A protocol of the load generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Protocol {
-    /// TranDB: GET and PUT of `/keys/{key}`
+    /// TranDB: `get` and `put` of the Python client, with ids and receipts
     Trandb,
-    /// TranDB with an `X-Request-Id` header, as sent by tracing proxies
+    /// TranDB: `get` and `put` of the JavaScript client, with ids and receipts
+    TrandbJavascript,
+    /// TranDB: bare GET and PUT of `/keys/{key}`, without ids
+    TrandbBare,
+    /// TranDB: bare requests with an `X-Request-Id` header, as sent by tracing proxies
     TrandbTraced,
     /// HTTP GET of `/` with a constant response of 128 bytes, without writes
     Constant,
@@ -129,11 +145,25 @@ pub enum Protocol {
 }
 
 impl Protocol {
+    /// Returns the protocol for writes that only prepare a measurement. They leave no outcomes in the server's memory.
+    #[must_use]
+    pub fn without_ids(self) -> Self {
+        if matches!(self, Self::Trandb | Self::TrandbJavascript) {
+            Self::TrandbBare
+        } else {
+            self
+        }
+    }
+
     /// Creates the codec for values of `value_size` bytes.
     pub fn codec(self, value_size: usize) -> Box<dyn Codec> {
         let values = Values::new(value_size);
         match self {
-            Self::Trandb => Box::new(http::KeyValueCodec::trandb(values)),
+            Self::Trandb => Box::new(ClientCodec::new(Client::new(Library::Python), values)),
+            Self::TrandbJavascript => {
+                Box::new(ClientCodec::new(Client::new(Library::JavaScript), values))
+            }
+            Self::TrandbBare => Box::new(http::KeyValueCodec::trandb(values)),
             Self::TrandbTraced => Box::new(http::KeyValueCodec::trandb_with_header(
                 values,
                 "x-request-id: bench",

@@ -14,7 +14,11 @@ use trandb_common::{
     },
 };
 
-use super::{Codec, Response, http};
+use super::{
+    Codec, Response,
+    client::{Client, Commit, Library},
+    http,
+};
 use crate::workload::{Operation, Request, Values, key_text};
 
 /// The format of request and response bodies.
@@ -37,10 +41,14 @@ pub struct TransactionCodec {
     format: BodyFormat,
     values: Values,
     prepared: Vec<PreparedTransaction>,
+    /// The client that encodes the writes. `None` if they are sent as prepared.
+    client: Option<Client>,
 }
 
 struct PreparedTransaction {
     keys: Vec<u64>,
+    /// The writes of the keys, for a client.
+    commit: Commit,
     /// The encoded request that writes the keys.
     write: Vec<u8>,
     /// The encoded request that reads the keys.
@@ -50,6 +58,14 @@ struct PreparedTransaction {
 }
 
 impl TransactionCodec {
+    /// Creates a codec that writes like the Python client, with ids and receipts.
+    pub fn as_python(values: Values, transactions: &[Vec<u64>]) -> anyhow::Result<Self> {
+        Ok(Self {
+            client: Some(Client::new(Library::Python)),
+            ..Self::new(BodyFormat::Json, values, transactions)?
+        })
+    }
+
     /// Creates a codec for transactions without an id, so that the server keeps no outcomes.
     /// `transactions` contains the numbers of their keys.
     pub fn new(
@@ -60,7 +76,7 @@ impl TransactionCodec {
         Self::prepare(format, values, transactions, None)
     }
 
-    /// Creates a codec that gives each write its own id, so that the server keeps its outcome.
+    /// Creates a codec that gives each write its own id, and never acknowledges its outcome.
     /// Indices beyond the last transaction repeat the transactions with new ids.
     pub fn with_ids(values: Values, transactions: &[Vec<u64>]) -> anyhow::Result<Self> {
         Self::prepare(BodyFormat::Json, values, transactions, Some(PLACEHOLDER_ID))
@@ -81,6 +97,7 @@ impl TransactionCodec {
             format,
             values,
             prepared,
+            client: None,
         })
     }
 
@@ -125,11 +142,9 @@ impl PreparedTransaction {
         let keys = key_numbers.iter().copied().map(key);
         let keys = keys.collect::<anyhow::Result<Vec<Key>>>()?;
         let writes = keys.iter().zip(key_numbers).map(|(key, &number)| {
-            let mut value = Vec::with_capacity(values.size());
-            values.write(number, &mut value);
             Ok(Write::Put {
                 key: key.clone(),
-                value: Value::try_from(value)?,
+                value: Value::try_from(values.value(number))?,
             })
         });
         let write = Operations {
@@ -146,8 +161,13 @@ impl PreparedTransaction {
             let start = super::find(&write, id.as_bytes())?;
             Some(start + id.len() - ID_DIGITS)
         });
+        let mut commit = Commit::default();
+        for &number in key_numbers {
+            commit.put(str::from_utf8(&key_text(number))?, &values.value(number));
+        }
         Ok(Self {
             keys: key_numbers.to_vec(),
+            commit,
             write,
             read: format.encode_request(read, None)?,
             id_offset,
@@ -194,11 +214,20 @@ fn key(number: u64) -> anyhow::Result<Key> {
 }
 
 impl Codec for TransactionCodec {
+    fn client(&self) -> Option<&Client> {
+        self.client.as_ref()
+    }
+
+    fn first_key(&self, request: Request) -> u64 {
+        self.prepared(request.key).keys[0]
+    }
+
     fn encode(&self, request: Request, out: &mut Vec<u8>) {
         let prepared = self.prepared(request.key);
-        match request.operation {
-            Operation::Get => out.extend_from_slice(&prepared.read),
-            Operation::Put => {
+        match (request.operation, &self.client) {
+            (Operation::Get, _) => out.extend_from_slice(&prepared.read),
+            (Operation::Put, Some(client)) => client.commit(&prepared.commit, out),
+            (Operation::Put, None) => {
                 let start = out.len();
                 out.extend_from_slice(&prepared.write);
                 if let Some(offset) = prepared.id_offset {
@@ -214,6 +243,9 @@ impl Codec for TransactionCodec {
         let Some(response) = http::parse_response(input)? else {
             return Ok(None);
         };
+        if let Some(client) = &self.client {
+            client.keep_receipt(&response);
+        }
         Ok(Some(response.check(|body| self.is_expected(request, body))))
     }
 }

@@ -63,7 +63,7 @@ fn compare(name: &str, ours: &Server, etcd: &Server, settings: &Settings) -> any
     settings.fill(ours)?;
     let values = Values::new(settings.value_size);
     let codecs = (
-        PrefixCodec(values.clone()),
+        PrefixCodec::new(values.clone()),
         EtcdGrpcCodec::for_prefixes(values),
     );
     let side = |server, codec| Side {

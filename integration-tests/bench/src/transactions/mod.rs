@@ -1,8 +1,8 @@
 //! Benchmarks of transactions: CPU time, throughput under contention, and memory for outcomes.
 //!
 //! CPU time per transaction is compared with that of a PUT of the same total size, on a second
-//! server. The PUTs have an `X-Request-Id`, because the server's fast path for simple requests does
-//! not support transactions.
+//! server. Both are the Python client's requests. The transactions in CBOR and their PUTs have no ids.
+//! Those PUTs have an `X-Request-Id`, which keeps them off the server's fast path.
 //!
 //! Contention comes from hot transactions, whose keys follow a Zipf distribution ([`plan`]). On one
 //! core a transaction over several shards is rarely interrupted by another, so throughput under
@@ -87,17 +87,17 @@ pub fn measure_goals(
     bench.compare_client_counts(report)
 }
 
-/// Creates a codec for transactions of two keys. Also returns the number of cold ones.
+/// Creates a codec for the Python client's cold transactions of two keys. Also returns their number.
 pub fn two_key_codec(
     keys: u64,
     placement: KeyPlacement,
     shards: NonZeroU16,
     settings: &Settings,
 ) -> anyhow::Result<(TransactionCodec, u64)> {
-    let plan = TransactionPlan::new(keys, 2, placement, shards)?;
+    let transactions = TransactionPlan::cold(keys, 2, placement, shards)?;
     let values = Values::new(settings.value_size);
-    let codec = TransactionCodec::new(BodyFormat::Json, values, &plan.transactions)?;
-    Ok((codec, plan.cold_count))
+    let codec = TransactionCodec::as_python(values, &transactions)?;
+    Ok((codec, transactions.len() as u64))
 }
 
 fn two_keys(placement: KeyPlacement) -> TransactionShape {
@@ -127,7 +127,7 @@ impl TransactionShape {
         };
         match self.format {
             BodyFormat::Json => keys,
-            BodyFormat::Cbor => format!("{keys}, CBOR"),
+            BodyFormat::Cbor => format!("{keys}, CBOR without ids"),
         }
     }
 
@@ -179,7 +179,11 @@ impl<'a> TransactionBench<'a> {
             ..settings.clone()
         };
         put_settings.fill(&self.put_server)?;
-        let puts = Protocol::TrandbTraced.codec(put_settings.value_size);
+        let protocol = match shape.format {
+            BodyFormat::Json => Protocol::Trandb,
+            BodyFormat::Cbor => Protocol::TrandbTraced,
+        };
+        let puts = protocol.codec(put_settings.value_size);
         let comparison = Comparison {
             name: &name,
             goal: if percent == 0 {
@@ -261,7 +265,12 @@ impl PreparedRun {
         )?;
         let values = Values::new(settings.value_size);
         Ok(Self {
-            codec: TransactionCodec::new(shape.format, values, &plan.transactions)?,
+            codec: match shape.format {
+                BodyFormat::Json => TransactionCodec::as_python(values, &plan.transactions)?,
+                BodyFormat::Cbor => {
+                    TransactionCodec::new(shape.format, values, &plan.transactions)?
+                }
+            },
             cold_count: plan.cold_count,
         })
     }

@@ -54,21 +54,9 @@ impl TransactionPlan {
         placement: KeyPlacement,
         shards: NonZeroU16,
     ) -> anyhow::Result<Self> {
-        ensure!(
-            placement == KeyPlacement::OneShard || key_count <= usize::from(shards.get()),
-            "{shards} shards are too few for transactions over {key_count} shards"
-        );
-        let shards = (0..keys)
-            .map(|key| Ok((route(&Key::try_from(&key_text(key)[..])?, shards), key)))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-        let mut random = fastrand::Rng::with_seed(SEED);
-        let mut transactions = plan_cold(&shards, key_count, placement);
-        random.shuffle(&mut transactions);
+        let mut transactions = Self::cold(keys, key_count, placement, shards)?;
         let cold_count = transactions.len() as u64;
-        ensure!(
-            cold_count > 0,
-            "{keys} keys are too few for transactions of {key_count} keys"
-        );
+        let (shards, mut random) = (place_keys(keys, shards)?, fastrand::Rng::with_seed(SEED));
         for _ in 0..HOT_TRANSACTIONS {
             transactions.push(draw_hot(&shards, key_count, placement, &mut random)?);
         }
@@ -77,6 +65,38 @@ impl TransactionPlan {
             cold_count,
         })
     }
+
+    /// Like [`new`](Self::new), but returns only the cold transactions.
+    pub fn cold(
+        keys: u64,
+        key_count: usize,
+        placement: KeyPlacement,
+        shards: NonZeroU16,
+    ) -> anyhow::Result<Vec<Vec<u64>>> {
+        ensure!(
+            placement == KeyPlacement::OneShard || key_count <= usize::from(shards.get()),
+            "{shards} shards are too few for transactions over {key_count} shards"
+        );
+        let mut transactions = plan_cold(&place_keys(keys, shards)?, key_count, placement);
+        ensure!(
+            !transactions.is_empty(),
+            "{keys} keys are too few for transactions of {key_count} keys"
+        );
+        let mut random = fastrand::Rng::with_seed(SEED);
+        random.shuffle(&mut transactions);
+        // Each shard is the home of some transactions.
+        for keys in &mut transactions {
+            random.shuffle(keys);
+        }
+        Ok(transactions)
+    }
+}
+
+/// Returns each key with its shard.
+fn place_keys(keys: u64, shards: NonZeroU16) -> anyhow::Result<Vec<(ShardId, u64)>> {
+    (0..keys)
+        .map(|key| Ok((route(&Key::try_from(&key_text(key)[..])?, shards), key)))
+        .collect()
 }
 
 /// Plans transactions without common keys.

@@ -4,7 +4,6 @@
 //! after the end of a run, but those in progress are completed. So the latencies include the slowest.
 
 use std::{
-    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -21,10 +20,12 @@ use tokio::{
 
 use crate::{
     load::{DRAIN_TIMEOUT, LoadResult, thread_cpu_time},
+    protocol::client::{self, Library},
     protocol::transfers::{
         Account, EtcdTransferCodec, Outcome, TrandbTransferCodec, Transaction, TransferCodec,
         Update,
     },
+    routes::Routes,
 };
 
 /// The first balance of every account. No run comes near to exhausting it.
@@ -38,7 +39,7 @@ const SETUP_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The requests of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
+pub(crate) enum Method {
     /// A read of both accounts, then a write that checks their versions.
     ReadThenWrite,
     /// A check of the balance and two additions.
@@ -46,20 +47,21 @@ pub(super) enum Method {
 }
 
 /// The protocol of the clients.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Api {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Api {
     Trandb,
-    TrandbWithIds,
     Etcd,
 }
 
 /// Transfers between random accounts on one cluster.
-pub(super) struct Generator {
+pub(crate) struct Generator {
     runtime: Runtime,
-    addresses: Vec<SocketAddr>,
+    pub(super) routes: Routes,
     api: Api,
+    /// The encoder of the requests to TranDB.
+    python: Arc<client::Client>,
     keys: Arc<[String]>,
-    /// The source of the seeds of clients and ids.
+    /// The source of the seeds of clients.
     random: fastrand::Rng,
 }
 
@@ -74,20 +76,20 @@ pub(super) struct RunResult {
 }
 
 impl Generator {
-    /// Opens an account for each of `keys`, whose number is even. Generators of one cluster need
-    /// different seeds, since they would repeat ids.
-    pub(super) fn open_accounts(
-        addresses: &[SocketAddr],
+    /// Opens an account for each of `keys`, whose number is even.
+    pub(crate) fn open_accounts(
+        routes: Routes,
         api: Api,
         keys: Arc<[String]>,
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let mut generator = Self {
+        let generator = Self {
             runtime: tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?,
-            addresses: addresses.to_vec(),
+            routes,
             api,
+            python: Arc::new(client::Client::new(Library::Python)),
             keys,
             random: fastrand::Rng::with_seed(seed),
         };
@@ -109,23 +111,20 @@ impl Generator {
 
     /// Runs `clients` clients for `duration`.
     ///
-    /// Clients are assigned to the nodes in turn. A single client uses all nodes in turn, so that
-    /// its result does not depend on the places of the leaders.
+    /// A transfer goes to the leader of its first account. Without leaders, each client stays at one node. A single
+    /// client then uses all nodes in turn, so that its result does not depend on the places of the leaders.
     pub(super) fn run(
         &mut self,
         method: Method,
         clients: usize,
         duration: Duration,
     ) -> anyhow::Result<RunResult> {
-        let nodes_per_client = if clients == 1 {
-            self.addresses.len()
-        } else {
-            1
-        };
         let client = |number| {
-            let connections = (number..number + nodes_per_client).map(|node| self.connect(node));
+            let connections = (0..self.routes.addresses.len()).map(|node| self.connect(node));
             Ok(Client {
                 connections: connections.collect::<anyhow::Result<_>>()?,
+                routes: self.routes.clone(),
+                number: (clients > 1).then_some(number),
                 keys: Arc::clone(&self.keys),
                 random: self.random.fork(),
             })
@@ -167,7 +166,7 @@ impl Generator {
     }
 
     /// Fails if the total of all accounts has changed since they were opened.
-    pub(super) fn check_total(&mut self) -> anyhow::Result<()> {
+    pub(super) fn check_total(&self) -> anyhow::Result<()> {
         let mut connection = self.connect(0)?;
         let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
         let total = self.block_on(SETUP_TIMEOUT, async {
@@ -186,17 +185,28 @@ impl Generator {
         Ok(())
     }
 
-    /// Connects to a node. Numbers beyond the last node wrap around.
-    fn connect(&mut self, node: usize) -> anyhow::Result<Connection> {
-        let address = self.addresses[node % self.addresses.len()];
+    /// Makes `count` transfers from the first account to the second.
+    #[cfg(test)]
+    pub(crate) fn repeat_transfer(&self, method: Method, count: usize) -> anyhow::Result<()> {
+        let mut connection = self.connect(0)?;
+        for _ in 0..count {
+            self.block_on(
+                SETUP_TIMEOUT,
+                connection.transfer(method, &self.keys[0], &self.keys[1]),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn connect(&self, node: usize) -> anyhow::Result<Connection> {
+        let address = self.routes.addresses[node];
         let stream = self.runtime.block_on(TcpStream::connect(address));
         let stream = stream.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
         Ok(Connection {
             stream,
             codec: match self.api {
-                Api::Trandb => Box::new(TrandbTransferCodec::default()),
-                Api::TrandbWithIds => Box::new(TrandbTransferCodec::with_ids(self.random.fork())),
+                Api::Trandb => Box::new(TrandbTransferCodec(Arc::clone(&self.python))),
                 Api::Etcd => Box::new(EtcdTransferCodec::new()),
             },
             outbound: Vec::new(),
@@ -224,8 +234,11 @@ struct Transfer {
 }
 
 struct Client {
-    /// The connections, which the transfers use in turn.
+    /// A connection to each node.
     connections: Vec<Connection>,
+    routes: Routes,
+    /// `None` for the only client.
+    number: Option<usize>,
     keys: Arc<[String]>,
     random: fastrand::Rng,
 }
@@ -237,19 +250,9 @@ impl Client {
         let mut start = Instant::now();
         while start < end {
             let [from, to] = pick_pair(self.keys.len(), &mut self.random).map(|n| &*self.keys[n]);
-            let turn = transfers.len() % self.connections.len();
-            let connection = &mut self.connections[turn];
-            let mut attempts = 1;
-            match method {
-                Method::OneRequest => {
-                    connection.commit(Transaction::Move { from, to }).await?;
-                }
-                Method::ReadThenWrite => {
-                    while connection.read_then_write(from, to).await? == Outcome::Conflict {
-                        attempts += 1;
-                    }
-                }
-            }
+            let turn = self.number.unwrap_or(transfers.len()) % self.connections.len();
+            let connection = &mut self.connections[self.routes.leader(from).unwrap_or(turn)];
+            let attempts = connection.transfer(method, from, to).await?;
             let end = Instant::now();
             transfers.push(Transfer {
                 start,
@@ -276,6 +279,22 @@ struct Connection {
 }
 
 impl Connection {
+    /// Moves 1 between two accounts. Returns the number of attempts.
+    async fn transfer(&mut self, method: Method, from: &str, to: &str) -> anyhow::Result<u64> {
+        let mut attempts = 1;
+        match method {
+            Method::OneRequest => {
+                self.commit(Transaction::Move { from, to }).await?;
+            }
+            Method::ReadThenWrite => {
+                while self.read_then_write(from, to).await? == Outcome::Conflict {
+                    attempts += 1;
+                }
+            }
+        }
+        Ok(attempts)
+    }
+
     /// Makes one attempt to move 1 between two accounts.
     async fn read_then_write(&mut self, from: &str, to: &str) -> anyhow::Result<Outcome> {
         let accounts = self.commit(Transaction::Read(&[from, to])).await?;
@@ -297,9 +316,18 @@ impl Connection {
     }
 
     async fn send(&mut self, transaction: Transaction<'_>) -> anyhow::Result<Outcome> {
-        self.outbound.clear();
         self.codec.encode(transaction, &mut self.outbound)?;
+        let outcome = self.exchange(transaction).await?;
+        if self.codec.acknowledge(&mut self.outbound) {
+            self.exchange(Transaction::Read(&[])).await?;
+        }
+        Ok(outcome)
+    }
+
+    /// Sends the encoded request, and waits for its response.
+    async fn exchange(&mut self, transaction: Transaction<'_>) -> anyhow::Result<Outcome> {
         self.stream.write_all(&self.outbound).await?;
+        self.outbound.clear();
         loop {
             let bytes = self.stream.read_buf(&mut self.inbound).await?;
             ensure!(bytes > 0, "the server closed a connection");
@@ -336,7 +364,7 @@ mod tests {
         let router = Router::new().route("/transactions", post(respond));
         runtime.spawn(axum::serve(listener, router).into_future());
         let keys = ["a", "b"].map(String::from).into();
-        Generator::open_accounts(&[address], Api::Trandb, keys, 1)?.check_total()
+        Generator::open_accounts(Routes::any_node(&[address]), Api::Trandb, keys, 1)?.check_total()
     }
 
     #[test]

@@ -1,19 +1,22 @@
 //! Transfers between accounts: three nodes of TranDB in comparison with three nodes of etcd.
 //!
-//! Both clusters sync their writes to the same disk, and their clients are distributed over all
-//! nodes. A transfer reads two random accounts in one request, and writes them in a second one that
+//! Both clusters sync their writes to the same disk, and their clients call the leaders. TranDB gets
+//! the requests of the Python client.
+//!
+//! A transfer reads two random accounts in one request, and writes them in a second one that
 //! checks their versions. Its latency includes all attempts. The total of the accounts is checked
 //! after every window.
 //!
 //! Each case has a floor for a default cluster, and one for four shards, which guards two-phase commit.
 
-mod generator;
+pub(crate) mod generator;
 
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use clap::Args;
 use hdrhistogram::Histogram;
+use trandb_common::Partitioning;
 
 use self::generator::{Api, Generator, Method};
 use crate::{
@@ -22,6 +25,7 @@ use crate::{
     disk,
     process::Directory,
     report::Report,
+    routes::Routes,
     servers::{Peer, Server, ServerLauncher},
     stats::{Goal, Quartiles},
 };
@@ -35,9 +39,9 @@ pub struct Arguments {
     /// Compare with another binary of TranDB instead of etcd
     #[arg(long, value_name = "SERVER", conflicts_with = "alone")]
     against: Option<PathBuf>,
-    /// Give the writes to four shards an id too, and acknowledge their commits, like the Rust client
-    #[arg(long)]
-    ids: bool,
+    /// Distribute the clients of these systems over all nodes, instead of calling the leaders
+    #[arg(long, value_name = "SYSTEMS", value_delimiter = ',')]
+    any_node: Vec<Api>,
     /// Existing directory for the data, even one in memory [default: the directory of this program]
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -65,7 +69,7 @@ const CASES: [Case; 6] = [
 /// A measured cluster of TranDB.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Setup {
-    /// The default shards. Writes have ids.
+    /// The default shards.
     Default,
     FourShards,
 }
@@ -97,7 +101,7 @@ impl Case {
             Method::OneRequest => "transfers in one request",
         };
         let setup = match setup {
-            Setup::Default => "default with ids",
+            Setup::Default => "1 shard",
             Setup::FourShards => "4 shards",
         };
         format!("{setup}: {kind}, {accounts} accounts, {clients} client{plural}")
@@ -113,8 +117,21 @@ impl Case {
 struct Cluster {
     server: Server,
     api: Api,
+    at_leaders: bool,
     /// The data of the nodes. It is deleted after they have ended.
     _directory: Directory,
+}
+
+impl Cluster {
+    fn find_routes(&self) -> anyhow::Result<Routes> {
+        let addresses = self.server.addresses();
+        if self.api == Api::Trandb && self.at_leaders {
+            Routes::find_leaders(addresses, Partitioning::NONE)
+        } else {
+            // If etcd's clients call its leader, they have no other address.
+            Ok(Routes::any_node(addresses))
+        }
+    }
 }
 
 /// Measures all cases.
@@ -146,15 +163,13 @@ fn measure_setup(
         Some(directory) => directory.clone(),
         None => disk::default_directory()?,
     };
+    let at_leaders = |api| !arguments.any_node.contains(&api);
     let start_trandb = |launcher: &ServerLauncher| {
         let directory = Directory::new(parent)?;
         anyhow::Ok(Cluster {
             server: cluster::start_on_disk(launcher, directory.path(), flags.as_slice())?,
-            api: if arguments.ids || setup == Setup::Default {
-                Api::TrandbWithIds
-            } else {
-                Api::Trandb
-            },
+            api: Api::Trandb,
+            at_leaders: at_leaders(Api::Trandb),
             _directory: directory,
         })
     };
@@ -166,8 +181,9 @@ fn measure_setup(
     } else if let Some(program) = report.find_or_skip(Peer::Etcd) {
         let directory = Directory::new(parent)?;
         Some(Cluster {
-            server: cluster::start_etcd_on_disk(&program, directory.path())?,
+            server: cluster::start_etcd_on_disk(&program, directory.path(), at_leaders(Api::Etcd))?,
             api: Api::Etcd,
+            at_leaders: at_leaders(Api::Etcd),
             _directory: directory,
         })
     } else {
@@ -199,7 +215,7 @@ fn compare(
 ) -> anyhow::Result<Vec<Row>> {
     let (goal, p99_goal) = match peer.api {
         Api::Etcd => case.goals(setup),
-        Api::Trandb | Api::TrandbWithIds => (Goal::None, Goal::None),
+        Api::Trandb => (Goal::None, Goal::None),
     };
     let mut sides = [
         Side::warm_up(case, ours, settings, seed)?,
@@ -257,8 +273,12 @@ impl<'a> Side<'a> {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let server = &cluster.server;
-        let generator =
-            Generator::open_accounts(server.addresses(), cluster.api, case.keys(), seed);
+        let generator = Generator::open_accounts(
+            Routes::any_node(server.addresses()),
+            cluster.api,
+            case.keys(),
+            seed,
+        );
         let mut side = Self {
             case,
             cluster,
@@ -278,8 +298,9 @@ impl<'a> Side<'a> {
         let name = || server.name().to_owned();
         let method = match self.cluster.api {
             Api::Etcd => Method::ReadThenWrite,
-            Api::Trandb | Api::TrandbWithIds => self.case.method,
+            Api::Trandb => self.case.method,
         };
+        self.generator.routes = self.cluster.find_routes()?;
         let meter = WindowMeter::start(server)?;
         let result = self.generator.run(method, self.case.clients, duration);
         let result = result.with_context(name)?;

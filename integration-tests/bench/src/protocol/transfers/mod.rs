@@ -52,6 +52,12 @@ pub(crate) trait TransferCodec: Send {
     /// Appends the request for `transaction` to `out`.
     fn encode(&mut self, transaction: Transaction<'_>, out: &mut Vec<u8>) -> anyhow::Result<()>;
 
+    /// Appends a batch of receipts to `out` if it is due, and returns whether it was due. Its response is that of a
+    /// read of no accounts.
+    fn acknowledge(&self, _out: &mut Vec<u8>) -> bool {
+        false
+    }
+
     /// Decodes the response to `transaction` at the front of `input`. Returns its length and the
     /// outcome, or `None` if it is incomplete.
     ///

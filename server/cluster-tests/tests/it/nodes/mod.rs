@@ -8,6 +8,7 @@ mod batches;
 mod budgets;
 mod cluster;
 mod contention;
+mod counts;
 mod databases;
 mod disks;
 mod diverged;

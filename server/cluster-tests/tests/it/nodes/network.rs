@@ -26,7 +26,7 @@ use trandb_cluster::{
 };
 
 /// A connection carries [`PACKET_BYTES`] in this time, in each direction.
-const LATENCY: Duration = Duration::from_millis(1);
+pub(super) const LATENCY: Duration = Duration::from_millis(1);
 const PACKET_BYTES: usize = 4_096;
 
 /// The additional latency of a machine that is far away.
@@ -58,6 +58,8 @@ struct State {
     dialed: BTreeSet<(usize, String)>,
     /// The requests outside of Raft groups, while they are recorded.
     requests: Option<Vec<(GroupId, Bytes)>>,
+    /// The number of messages of any kind, while requests are recorded.
+    message_count: u32,
     /// A machine that is far from all others.
     far: Option<usize>,
     /// A machine that cannot decode the requests of version 13.
@@ -156,6 +158,10 @@ impl Switch {
         self.state().requests.clone().expect("a record")
     }
 
+    pub(super) fn message_count(&self) -> u32 {
+        self.state().message_count
+    }
+
     async fn wait_for_link(&self, [a, b]: [usize; 2]) {
         let mut partition = self.partition.subscribe();
         let link = partition.wait_for(
@@ -203,9 +209,15 @@ impl Switch {
             if bytes == 0 {
                 return to.shutdown().await;
             }
-            if let Some(requests) = &mut self.state().requests {
+            if let State {
+                requests: Some(requests),
+                message_count,
+                ..
+            } = &mut *self.state()
+            {
                 unread.extend_from_slice(&packet[..bytes]);
                 while let Some(message) = decoder.decode(&mut unread).expect("a frame") {
+                    *message_count += 1;
                     if let Message::Request { group, body, .. } = message
                         && group >= GroupId::NODE
                     {
