@@ -466,7 +466,7 @@ bench-peers *FLAGS: _bench-build
 [group('benchmarks')]
 counts: _static-binary (_counts shipped / "trandb-server")
 
-# Even an unoptimized generator outruns a server under valgrind.
+# The counts do not depend on the generator's speed, so it needs no optimized build.
 _counts SERVER:
     cargo test --workspace --locked --test it -- --ignored --show-output nodes::counts::
     {{ build_as_for_tests }} --bin trandb-bench

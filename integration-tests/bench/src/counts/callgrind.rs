@@ -8,7 +8,7 @@ use trandb_processes::free_address;
 
 use crate::{
     cluster::http_get,
-    process::{Process, SERVER_CORE},
+    process::{CLIENT_CORE, Process},
 };
 
 const START_TIMEOUT: Duration = Duration::from_mins(3);
@@ -32,10 +32,15 @@ pub(super) struct ProfiledServer {
 
 impl ProfiledServer {
     /// Starts the server, and waits for its first response.
+    ///
+    /// The server shares the generator's core as a batch task, whose wake-up never preempts the generator. So it finds
+    /// requests on nearly all connections at each wake-up, however slow the generator is.
     pub(super) fn start(valgrind: &Path, server: &Path) -> anyhow::Result<Self> {
         let (profile, address) = (NamedTempFile::new()?, free_address());
-        let mut command = Command::new(valgrind);
+        let mut command = Command::new("chrt");
         command
+            .args(["--batch", "0"])
+            .arg(valgrind)
             .args([
                 "--tool=callgrind",
                 "--compress-strings=no",
@@ -46,7 +51,7 @@ impl ProfiledServer {
             // The defaults of these flags depend on the machine.
             .args(["--threads=1", "--memory-limit=1GiB"])
             .args(["--listen", &address.to_string()]);
-        let mut process = Process::spawn(&[SERVER_CORE], "callgrind", command, address)?;
+        let mut process = Process::spawn(&[CLIENT_CORE], "callgrind", command, address)?;
         process.wait_until_ready(START_TIMEOUT, || http_get(address, "/readyz"))?;
         Ok(Self { process, profile })
     }
