@@ -4,6 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+use crate::hexadecimal;
+
 /// The version that a write gives to its key. Versions are never reused, even after a delete or
 /// restart.
 ///
@@ -55,21 +57,11 @@ impl Version {
 
 /// Writes the digits to the end of `room` and returns their start.
 fn write_hexadecimal(number: u64, room: &mut [u8]) -> usize {
-    let padded = [number >> 32, number & 0xffff_ffff].map(eight_digits);
-    let digits = &padded.as_flattened()[(number | 1).leading_zeros() as usize / 4..];
+    let padded = hexadecimal::digits(number);
+    let digits = &padded[(number | 1).leading_zeros() as usize / 4..];
     let begin = room.len() - digits.len();
     room[begin..].copy_from_slice(digits);
     begin
-}
-
-/// Converts 32 bits to hexadecimal digits without a loop: each byte of a word holds one of them.
-fn eight_digits(bits: u64) -> [u8; 8] {
-    const EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
-    let halves = (bits | bits << 16) & 0x0000_ffff_0000_ffff;
-    let bytes = (halves | halves << 8) & 0x00ff_00ff_00ff_00ff;
-    let nibbles = (bytes | bytes << 4) & 0x0f0f_0f0f_0f0f_0f0f;
-    let above_nine = (nibbles + 6 * EACH_BYTE) >> 4 & EACH_BYTE;
-    (nibbles + u64::from(b'0') * EACH_BYTE + u64::from(b'a' - b'9' - 1) * above_nine).to_be_bytes()
 }
 
 impl fmt::Display for Version {
@@ -94,21 +86,17 @@ impl FromStr for Version {
             .and_then(|rest| rest.split_once('-'))
             .ok_or(InvalidVersion)?;
         Ok(Self {
-            epoch: hexadecimal(epoch)?,
-            counter: hexadecimal(counter)?,
+            epoch: parse_unpadded(epoch)?,
+            counter: parse_unpadded(counter)?,
         })
     }
 }
 
-fn hexadecimal(digits: &str) -> Result<u64, InvalidVersion> {
-    let canonical = digits
-        .bytes()
-        .all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
-        && (digits == "0" || !digits.starts_with('0'));
-    if !canonical {
-        return Err(InvalidVersion);
-    }
-    u64::from_str_radix(digits, 16).map_err(|_| InvalidVersion)
+fn parse_unpadded(digits: &str) -> Result<u64, InvalidVersion> {
+    let is_unpadded = digits == "0" || !digits.starts_with('0');
+    hexadecimal::parse(digits.as_bytes())
+        .filter(|_| is_unpadded)
+        .ok_or(InvalidVersion)
 }
 
 impl Serialize for Version {

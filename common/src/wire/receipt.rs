@@ -4,10 +4,13 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::TransactionId;
+use crate::{TransactionId, hexadecimal};
 
 /// The header of a response that has a [`Receipt`].
 pub const RECEIPT_HEADER: &str = "trandb-receipt";
+
+/// The length of the text: 4 hexadecimal digits of the slot, and 32 of the id.
+const TEXT_BYTES: usize = 36;
 
 /// Names a retained outcome. A client hands it back once it no longer needs that outcome. Its text is opaque.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -30,6 +33,16 @@ impl Receipt {
     pub fn new(id: TransactionId, slot: u16) -> Self {
         Self { id, slot }
     }
+
+    /// Returns the text as bytes. Equivalent to `Display`, and cheaper.
+    pub fn to_ascii(self) -> impl AsRef<[u8]> {
+        let (high, low) = uuid::Uuid::from_u128(self.id.0).as_u64_pair();
+        let mut text = [0; TEXT_BYTES];
+        text[..4].copy_from_slice(&hexadecimal::digits(self.slot.into())[12..]);
+        text[4..20].copy_from_slice(&hexadecimal::digits(high));
+        text[20..].copy_from_slice(&hexadecimal::digits(low));
+        text
+    }
 }
 
 impl fmt::Display for Receipt {
@@ -43,13 +56,21 @@ impl FromStr for Receipt {
     type Err = InvalidReceipt;
 
     fn from_str(text: &str) -> Result<Self, InvalidReceipt> {
-        let parse = |(slot, id)| {
-            let id = TransactionId(u128::from_str_radix(id, 16).ok()?);
-            Some(Self::new(id, u16::from_str_radix(slot, 16).ok()?))
+        let parse = |text: [u8; TEXT_BYTES]| {
+            let slot = hexadecimal::parse(&text[..4])?.try_into().ok()?;
+            let (high, low) = (
+                hexadecimal::parse(&text[4..20])?,
+                hexadecimal::parse(&text[20..])?,
+            );
+            Some(Self::new(
+                TransactionId(u128::from(high) << 64 | u128::from(low)),
+                slot,
+            ))
         };
-        let receipt = text.split_at_checked(4).and_then(parse);
-        receipt
-            .filter(|receipt| receipt.to_string() == text)
+        text.as_bytes()
+            .try_into()
+            .ok()
+            .and_then(parse)
             .ok_or(InvalidReceipt)
     }
 }
@@ -73,8 +94,9 @@ mod tests {
 
     #[test]
     fn only_the_canonical_text_is_a_receipt() {
-        let receipt = Receipt::new(TransactionId(0xab), 1023);
+        let receipt = Receipt::new(TransactionId(0x0123_4567_89ab_cdef << 64 | 0xab), 1023);
         let text = receipt.to_string();
+        assert_eq!(receipt.to_ascii().as_ref(), text.as_bytes());
         assert_eq!(text.parse(), Ok(receipt));
         for other in [
             "",

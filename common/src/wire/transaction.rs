@@ -13,7 +13,7 @@ mod target;
 
 use std::{borrow::Cow, fmt, marker::PhantomData, sync::Arc};
 
-use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use base64::{Engine, engine};
 use compact_str::CompactString;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -299,8 +299,8 @@ fn convert_rows<T, U>(
     rows: &Bounded<T>,
     convert: impl Fn(Place, &T) -> Result<U, InvalidTransaction>,
 ) -> Result<Vec<U>, InvalidTransaction> {
-    let rows = rows.kept.iter().enumerate();
-    rows.map(|(index, row)| convert(Place { list, index }, row))
+    rows.with_places(list)
+        .map(|(at, row)| convert(at, row))
         .collect()
 }
 
@@ -429,6 +429,17 @@ macro_rules! only_objects {
 only_objects! { Request CheckRow ReadRow WriteRow Acknowledged CommitRequest MutationRow }
 only_objects! { TransactionRequest TransactionCheck TransactionRead }
 
+/// The engine for standard, padded base64. On x86-64 it uses AVX2, if the processor has it.
+fn base64_engine() -> &'static impl Engine {
+    #[cfg(target_arch = "x86_64")]
+    {
+        static SIMD: std::sync::OnceLock<engine::Simd> = std::sync::OnceLock::new();
+        SIMD.get_or_init(|| engine::Simd::standard(engine::general_purpose::PAD))
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    &engine::general_purpose::STANDARD
+}
+
 /// The bytes of a value: base64 text in human-readable formats (RFC 4648, section 4, padded), a
 /// byte string in others.
 #[derive(Clone, PartialEq, Eq)]
@@ -457,7 +468,7 @@ impl fmt::Debug for Octets {
 impl Serialize for Octets {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
-            serializer.serialize_str(&BASE64.encode(&self.0))
+            serializer.serialize_str(&base64_engine().encode(&self.0))
         } else {
             serializer.serialize_bytes(&self.0)
         }
@@ -476,7 +487,7 @@ impl<'de> Deserialize<'de> for Octets {
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Octets, E> {
-                let bytes = BASE64
+                let bytes = base64_engine()
                     .decode(text)
                     .map_err(|error| E::custom(format_args!("`value` is not base64: {error}")))?;
                 Ok(Octets(bytes.into()))
@@ -547,8 +558,17 @@ impl<T> Bounded<T> {
         self.len == 0
     }
 
+    fn with_places(&self, list: List) -> impl Iterator<Item = (Place, &T)> {
+        let rows = self.kept.iter().enumerate();
+        rows.map(move |(index, row)| (Place { list, index }, row))
+    }
+
     fn push(&mut self, element: T) {
         self.len += 1;
+        if self.kept.is_empty() {
+            // A vector would begin with four rows, which exceed the sizes that glibc allocates cheaply.
+            self.kept.reserve_exact(2);
+        }
         if self.kept.len() <= TRANSACTION_OPERATIONS_MAX {
             self.kept.push(element);
         }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use super::{
     Acknowledged, Bounded, MutationRow, Octets,
     commit::WriteOperation,
-    convert_acknowledged, convert_rows, convert_value, convert_version,
+    convert_acknowledged, convert_value, convert_version,
     target::{Target, row_with_target},
 };
 use crate::{
@@ -368,25 +368,24 @@ impl TransactionRequest {
             return Err(InvalidTransaction::TooManyOperations { actual });
         }
         let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
-        for check in convert_rows(List::Checks, &self.checks, |at, row| row.convert(at))? {
-            match check {
+        for (at, row) in self.checks.with_places(List::Checks) {
+            match row.convert(at)? {
                 AnyCheck::Version(check) => operations.checks.push(check),
                 AnyCheck::Value(condition) => predicates.conditions.push(condition),
                 AnyCheck::Range(check) => predicates.range_checks.push(check),
             }
         }
-        for read in convert_rows(List::Reads, &self.reads, |at, row| row.convert(at))? {
-            match read {
+        for (at, row) in self.reads.with_places(List::Reads) {
+            match row.convert(at)? {
                 AnyRead::Key(key) => operations.reads.push(key),
                 AnyRead::Range(read) => predicates.range_reads.push(read),
             }
         }
-        let writes = convert_rows(List::Writes, &self.writes, |at, row| row.convert(at))?;
-        for (index, write) in writes.into_iter().enumerate() {
-            match write {
+        for (at, row) in self.writes.with_places(List::Writes) {
+            match row.convert(at)? {
                 WriteOperation::Key(mutation, session) => {
                     if let Some(session) = session {
-                        predicates.join_session(index, mutation.key().clone(), session);
+                        predicates.join_session(at.index, mutation.key().clone(), session);
                     }
                     operations.writes.push(mutation);
                 }
