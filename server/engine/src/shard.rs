@@ -432,7 +432,8 @@ impl Shard {
         reply
     }
 
-    fn apply_accounted(
+    /// Applies `command` by `apply`, as if it were [accounted](Command::Accounted).
+    pub fn apply_accounted(
         &mut self,
         room: NodeRoom,
         command: &Command,
@@ -577,7 +578,7 @@ impl Shard {
             return Err(Reply::Refused(Refusal::Claim(refusal)));
         }
         // Most writes have no condition and need no lookup.
-        if *condition == Condition::default() {
+        if condition.if_match.is_none() && condition.if_none_match.is_none() {
             return Ok(());
         }
         let current = self.current_version(key);

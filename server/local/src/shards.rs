@@ -8,7 +8,7 @@
 //!
 //! `server/http/tests/interleavings` tests this module under many schedules (`just interleavings`).
 
-use std::{num::NonZeroU16, sync::Arc, time::Duration};
+use std::{borrow::Cow, num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::Key;
 use trandb_database::{
@@ -19,8 +19,8 @@ use trandb_database::{
     sync::{Instant, LOCK_SPIN_TRIES, RwLockReadGuard, RwLockWriteGuard, timeout_at},
 };
 use trandb_engine::{
-    AttemptId, Command, Layout, LogTime, MemoryUse, Query, QueryReply, ReadReply, Reply, Shard,
-    ShardId,
+    AttemptId, Command, Layout, LogTime, MemoryUse, NodeRoom, Query, QueryReply, ReadReply, Reply,
+    Shard, ShardId, Stamp,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 use trandb_trace::{Instrument as _, Stage};
@@ -213,23 +213,15 @@ impl LocalShards {
         let log_end = shard.change_log_end();
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));
-        let accounted = command.needs_account().then(|| {
-            let room = self.memory.outcome_room(shard, self.count());
-            Command::Accounted(room, Box::new(command.clone()))
-        });
-        let command = accounted.as_ref().unwrap_or(command);
-        let reply =
-            self.memory
-                .track(shard, self.count(), |shard| match (&self.log, stamp) {
-                    (None, None) => mode.apply(shard, command),
-                    (None, Some(stamp)) => shard
-                        .apply_stamped(stamp, command, |shard, command| mode.apply(shard, command)),
-                    (Some(log), None) => log.apply(id, shard, log_tail, command, mode),
-                    (Some(log), Some(stamp)) => {
-                        let stamped = Command::Stamped(stamp, Box::new(command.clone()));
-                        log.apply(id, shard, log_tail, &stamped, mode)
-                    }
-                });
+        let room = command
+            .needs_account()
+            .then(|| self.memory.outcome_room(shard, self.count()));
+        let reply = self
+            .memory
+            .track(shard, self.count(), |shard| match &self.log {
+                Some(log) => log.apply(id, shard, log_tail, &wrap(command, room, stamp), mode),
+                None => apply_as_wrapped(shard, command, room, stamp, mode),
+            });
         if shard.change_log_end() != log_end {
             self.slot(id).changes_logged.notify_waiters();
         }
@@ -291,6 +283,38 @@ impl LocalShards {
     pub async fn unlock_keys(&self, shard: ShardId, attempt: AttemptId) {
         self.slot(shard).state.write().await.shard.unlock(attempt);
         self.slot(shard).lock_released.notify_waiters();
+    }
+}
+
+/// Adds the room and the stamp to a command, for the log.
+fn wrap(command: &Command, room: Option<NodeRoom>, stamp: Option<Stamp>) -> Cow<'_, Command> {
+    let mut command = Cow::Borrowed(command);
+    if let Some(room) = room {
+        command = Cow::Owned(Command::Accounted(room, Box::new(command.into_owned())));
+    }
+    if let Some(stamp) = stamp {
+        command = Cow::Owned(Command::Stamped(stamp, Box::new(command.into_owned())));
+    }
+    command
+}
+
+/// Applies a command as if it were [wrapped](wrap), without copying it.
+fn apply_as_wrapped(
+    shard: &mut Shard,
+    command: &Command,
+    room: Option<NodeRoom>,
+    stamp: Option<Stamp>,
+    mode: ApplyMode,
+) -> Reply {
+    let apply = |shard: &mut Shard, command: &Command| match room {
+        Some(room) => {
+            shard.apply_accounted(room, command, |shard, command| mode.apply(shard, command))
+        }
+        None => mode.apply(shard, command),
+    };
+    match stamp {
+        Some(stamp) => shard.apply_stamped(stamp, command, apply),
+        None => apply(shard, command),
     }
 }
 
@@ -429,7 +453,8 @@ impl Shards for LocalShards {
     async fn wait_durable(&self) -> Result<(), ShardError> {
         match &self.log {
             None => Ok(()),
-            Some(log) => self.wait_for_log(log.end()).await,
+            // Boxed, so that a transaction in memory reserves no space for this future.
+            Some(log) => Box::pin(self.wait_for_log(log.end())).await,
         }
     }
 

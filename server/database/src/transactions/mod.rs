@@ -250,13 +250,16 @@ impl<S: Shards> Transactions<S> {
             && let Some(check) = SizeCheck::new(&spec.body, self.shards.layout(), now)
         {
             // Boxed, so that other transactions reserve no space for this future.
-            let checked = Box::pin(self.services.check_size(&check));
-            refusal = within_half(&mut spec.timeout, checked).await.flatten();
+            let checked = self.services.check_size(&check);
+            refusal = Box::pin(within_half(&mut spec.timeout, checked))
+                .await
+                .flatten();
         }
         let _turn = if refusal.is_none()
             && let Some(bytes) = large_deletion_bytes(&*self.shards, &spec.body, now)
         {
-            let turn = within_half(&mut spec.timeout, self.deletion_turns.acquire(bytes)).await;
+            let turn = self.deletion_turns.acquire(bytes);
+            let turn = Box::pin(within_half(&mut spec.timeout, turn)).await;
             refusal = turn.is_none().then_some(Input::Timeout);
             turn
         } else {

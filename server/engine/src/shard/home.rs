@@ -232,12 +232,10 @@ impl Shard {
                     expires: self.to_steady_time(commit.expires),
                     versions: versions.clone(),
                     result: retained_result(commit, &reads),
+                    home: self.command_note.as_ref().map(|note| note.home),
                 },
                 self.steady_time(),
             );
-            if let Some(note) = self.command_note.take() {
-                self.outcomes.set_note(commit.transaction, note);
-            }
             if let Some(others) = extension.and_then(|one| one.results.as_deref()) {
                 self.retain_results(commit, others, &reads, &ranges);
             }
@@ -386,14 +384,15 @@ impl Shard {
             } = *part;
             self.outcomes.mark_finalized(transaction, attempt, shard);
         }
+        let mut unknown = Vec::new();
         for transaction in &forget.acknowledged {
-            self.outcomes.mark_acknowledged(*transaction);
+            if !self.outcomes.mark_acknowledged(*transaction) {
+                unknown.push(*transaction);
+            }
         }
         if self.outcomes.room.is_none() {
             return Reply::Ack;
         }
-        let mut unknown = forget.acknowledged.clone();
-        unknown.retain(|transaction| !self.outcomes.is_decided(*transaction));
         Reply::Ack.with(ReplyExtension::Unknown(unknown))
     }
 

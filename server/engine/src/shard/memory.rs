@@ -46,6 +46,11 @@ pub struct MemoryUse {
 
 impl Shard {
     /// The shard's memory by its purpose.
+    #[expect(
+        clippy::inline_always,
+        reason = "each command compares two of these, field by field"
+    )]
+    #[inline(always)]
     pub fn memory_use(&self) -> MemoryUse {
         let (records, change_log) = (self.outcomes.sizes(), self.change_log_bytes());
         MemoryUse {

@@ -256,7 +256,7 @@ impl Shard {
     pub fn digest(&self) -> u64 {
         let mut hash = HashWriter(XxHash3_64::default());
         let entries = self.entries.iter_from("", true).map(Item::entry);
-        let outcomes = self.outcomes.records().iter().map(Item::outcome);
+        let outcomes = self.outcomes.records_after(None).map(Item::outcome);
         for item in self.head_items(u64::MAX).chain(entries).chain(outcomes) {
             write(&item, &mut hash);
         }

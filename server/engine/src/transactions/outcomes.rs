@@ -135,6 +135,10 @@ impl Record {
         }
     }
 
+    fn retain(&mut self, clock: LogTime) {
+        self.retained_until = clock.after(OUTCOME_KEPT);
+    }
+
     /// Whether a client may send the transaction again, and `share` may then be its home.
     pub(crate) fn may_belong_to(&self, share: Share, partitioning: &Partitioning) -> bool {
         self.is_of_client() && !self.has_home_outside(share, partitioning)
@@ -237,12 +241,15 @@ pub(crate) struct NewCommit {
     pub(crate) versions: Vec<PartVersions>,
     /// The result that a repeated `Commit` gets.
     pub(crate) result: Option<Box<VersionedValue>>,
+    /// The slot in the command's note, if it has a note.
+    pub(crate) home: Option<Slot>,
 }
 
 /// The records of one home.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Outcomes {
-    records: BTreeMap<TransactionId, Record>,
+    /// Boxed, because random ids land in the middle of a node, and the records behind them would have to move.
+    records: BTreeMap<TransactionId, Box<Record>>,
     undo_log: UndoLog<TransactionId, Record>,
     /// The removable records by the time of their removal.
     by_expiry: BTreeSet<(LogTime, TransactionId)>,
@@ -269,7 +276,7 @@ impl Outcomes {
     }
 
     /// All records: together with the budget the complete state.
-    pub(crate) fn records(&self) -> &BTreeMap<TransactionId, Record> {
+    pub(crate) fn records(&self) -> &BTreeMap<TransactionId, Box<Record>> {
         &self.records
     }
 
@@ -306,8 +313,7 @@ impl Outcomes {
         handle: &SnapshotHandle,
         after: Option<&TransactionId>,
     ) -> Option<impl Iterator<Item = (&TransactionId, &Record)>> {
-        let range = (after.map_or(Unbounded, Excluded), Unbounded);
-        let now = self.records.range::<TransactionId, _>(range);
+        let now = self.records_after(after.copied());
         self.undo_log.iter_at_snapshot(handle, after, now, |id| id)
     }
 
@@ -409,13 +415,12 @@ impl Outcomes {
             versions: commit.versions,
             committed_at: clock,
         };
-        self.set_state(commit.transaction, state, commit.expires);
-        if commit.result.is_some() {
-            self.update(commit.transaction, |record| record.result = commit.result);
-        }
-        if commit.retain_outcome {
-            self.retain(commit.transaction, clock);
-        }
+        self.set_state(commit.transaction, state, commit.expires, |record| {
+            (record.result, record.home) = (commit.result, commit.home);
+            if commit.retain_outcome {
+                record.retain(clock);
+            }
+        });
     }
 
     /// Adds the results of all shards to the record of a commit.
@@ -451,11 +456,15 @@ impl Outcomes {
         expires: LogTime,
         clock: LogTime,
     ) {
-        let failure = None;
-        self.set_state(transaction, State::Aborted { digest, failure }, expires);
-        if retain_outcome {
-            self.retain(transaction, clock);
-        }
+        let state = State::Aborted {
+            digest,
+            failure: None,
+        };
+        self.set_state(transaction, state, expires, |record| {
+            if retain_outcome {
+                record.retain(clock);
+            }
+        });
     }
 
     /// Records the abort of one attempt. The transaction must be undecided.
@@ -472,7 +481,7 @@ impl Outcomes {
         };
         aborted.retain(|_, expires| *expires >= clock);
         aborted.insert(attempt, expires);
-        self.set_state(transaction, State::Undecided(aborted), expires);
+        self.set_state(transaction, State::Undecided(aborted), expires, |_| ());
     }
 
     /// Records that a participant has finalized.
@@ -495,14 +504,16 @@ impl Outcomes {
         });
     }
 
-    /// Records that the client has received the outcome.
-    pub(crate) fn mark_acknowledged(&mut self, transaction: TransactionId) {
+    /// Records that the client has received the outcome. Returns `false` if there is no outcome to acknowledge.
+    pub(crate) fn mark_acknowledged(&mut self, transaction: TransactionId) -> bool {
+        let mut is_decided = false;
         self.update(transaction, |record| {
-            // An undecided transaction has no outcome to acknowledge.
-            if !matches!(record.state, State::Undecided(_)) {
+            is_decided = !matches!(record.state, State::Undecided(_));
+            if is_decided {
                 record.retained_until = LogTime::default();
             }
         });
+        is_decided
     }
 
     /// Removes up to `count` records that are no longer needed.
@@ -525,7 +536,7 @@ impl Outcomes {
             None => self.unfinalized.remove(&transaction),
         };
         self.sizes.subtract(&record);
-        self.undo_log.record(&transaction, || Some(record));
+        self.undo_log.record(&transaction, || Some(*record));
         self.undo_log.note_removal(&transaction);
     }
 
@@ -536,6 +547,7 @@ impl Outcomes {
     ) -> impl Iterator<Item = (&TransactionId, &Record)> {
         self.records
             .range((after.map_or(Unbounded, Excluded), Unbounded))
+            .map(|(transaction, record)| (transaction, &**record))
     }
 
     /// The record that the child of a split needs of a transaction. Attempts keep their home, so their aborts and
@@ -550,6 +562,7 @@ impl Outcomes {
             .records
             .get(&transaction)
             .filter(|it| it.may_belong_to(child, partitioning))?
+            .as_ref()
             .clone();
         if let State::Committed { unfinalized, .. } = &mut record.state {
             unfinalized.clear();
@@ -601,22 +614,24 @@ impl Outcomes {
         })
     }
 
-    fn retain(&mut self, transaction: TransactionId, clock: LogTime) {
-        self.update(transaction, |record| {
-            record.retained_until = clock.after(OUTCOME_KEPT);
-        });
-    }
-
-    /// Sets the state of the transaction's record, and creates the record if necessary.
-    fn set_state(&mut self, transaction: TransactionId, state: State, expires: LogTime) {
+    /// Sets the state of the transaction's record, and creates the record if necessary. `complete` sets the other fields
+    /// before the record is indexed.
+    fn set_state(
+        &mut self,
+        transaction: TransactionId,
+        state: State,
+        expires: LogTime,
+        complete: impl FnOnce(&mut Record),
+    ) {
         if self.records.contains_key(&transaction) {
             self.update(transaction, |record| {
                 record.state = state;
                 record.expires = record.expires.max(expires);
+                complete(record);
             });
             return;
         }
-        let record = Record {
+        let mut record = Record {
             state,
             expires,
             retained_until: LogTime::default(),
@@ -624,6 +639,7 @@ impl Outcomes {
             results: None,
             home: None,
         };
+        complete(&mut record);
         self.insert(transaction, record);
     }
 
@@ -635,7 +651,7 @@ impl Outcomes {
             Some(due) => self.by_expiry.insert((due, transaction)),
             None => self.unfinalized.insert(transaction),
         };
-        self.records.insert(transaction, record);
+        self.records.insert(transaction, Box::new(record));
     }
 
     /// Changes a record, if it exists, and updates everything derived from it.
@@ -643,7 +659,8 @@ impl Outcomes {
         let Some(record) = self.records.get_mut(&transaction) else {
             return;
         };
-        self.undo_log.record(&transaction, || Some(record.clone()));
+        self.undo_log
+            .record(&transaction, || Some(Record::clone(record)));
         let due = record.removable_after();
         self.sizes.subtract(record);
         change(record);

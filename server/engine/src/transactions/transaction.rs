@@ -157,9 +157,22 @@ impl ValidTransaction {
     #[must_use]
     pub fn retaining_results(self) -> Self {
         Self {
-            retains_results: self.has_results(),
+            retains_results: self.has_results() && !self.is_one_integer_update(),
             ..self
         }
+    }
+
+    /// Whether the body is one `add` or `max` and nothing else. Every record of a commit keeps such a result.
+    fn is_one_integer_update(&self) -> bool {
+        self.predicates.is_none()
+            && self.operations.len() == 1
+            && matches!(
+                self.operations.writes[..],
+                [Mutation::Update {
+                    update: Update::Add(_) | Update::Max(_),
+                    ..
+                }]
+            )
     }
 
     /// Makes the home retain an [`OutcomeNote`](crate::OutcomeNote) with a retained outcome. It needs shards that know
@@ -281,7 +294,10 @@ impl ValidTransaction {
         let all = self.operations();
         let mut keys = all.looked_at().chain(all.changed());
         if self.predicates.is_none() && keys.all(|key| route(key, shards) == home) {
-            return BTreeMap::from([(home, Arc::clone(all))]);
+            // `from` would sort a vector first.
+            let mut parts = BTreeMap::new();
+            parts.insert(home, Arc::clone(all));
+            return parts;
         }
         let mut parts: BTreeMap<ShardId, TransactionOps> = BTreeMap::new();
         for check in &self.operations().checks {

@@ -23,6 +23,7 @@ fn new_commit(retain_outcome: bool, participants: u16) -> NewCommit {
     };
     NewCommit {
         result: None,
+        home: None,
         transaction: ID,
         retain_outcome,
         digest: digest(1),
