@@ -208,11 +208,13 @@ async fn serve_with<S: Service>(
         let responses = responses(&output.bytes);
         // An expiry takes a version too.
         let expiries = count_sent(data, b"ttl:") as u64;
+        // One response acknowledges all writes of a transaction, and each of them may expire.
+        let of_transactions = 2 * count_sent(data, b"op") as u64;
         let done = responses
             .iter()
             .filter(|status| [200, 204].contains(*status));
         assert!(
-            written <= done.count() as u64 + expiries + script.unknown_writes,
+            written <= done.count() as u64 + expiries + of_transactions + script.unknown_writes,
             "{written} writes happened, but the responses are {responses:?}"
         );
     }

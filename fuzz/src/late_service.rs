@@ -11,14 +11,17 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep},
 };
-use trandb_common::Key;
+use trandb_common::{Key, Mutation, TransactionId};
 use trandb_engine::{Command, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_http::{
-    Arrival, Phase, RequestBody, ResponseBody, ResponseFuture, Service, in_flight::InFlightBytes,
+    Arrival, HandlerFuture, Phase, RequestBody, ResponseBody, ResponseFuture, Service,
+    commit_request::CommitHead,
+    in_flight::{InFlightBytes, Permit},
+    rejection::Rejection,
 };
 use trandb_server::{
     App, Database, LocalShards, Shards,
-    access::AccessControl,
+    access::{AccessControl, Principal},
     database::ValueWithTtl,
     memory::MemoryBudget,
     metrics::Metrics,
@@ -39,6 +42,10 @@ pub struct PendingCounts {
     pub syncs: usize,
     /// Those of them that have failed.
     pub failures: usize,
+    /// Writes of one key with an id.
+    pub writes_with_id: usize,
+    /// Transactions.
+    pub commits: usize,
 }
 
 /// The answer of a shard to one read or write of a key.
@@ -129,7 +136,7 @@ enum Operation {
     Sync,
 }
 
-/// The shards as one of the two paths sees them. Only reads and writes of single keys follow the script.
+/// The shards as one of the two paths sees them. Only reads and writes of single keys, and commits, follow the script.
 pub(super) struct LateShards<const HAS_TRY_OPS: bool> {
     shared: Arc<Shared>,
     is_of_fast_path: bool,
@@ -182,10 +189,11 @@ impl<const HAS_TRY_OPS: bool> Shards for LateShards<HAS_TRY_OPS> {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        let answer = match command {
-            Command::Put { .. } | Command::Delete { .. } | Command::Write(_) => {
-                self.next_answer(Operation::Write)
-            }
+        let answer = match command.unstamped() {
+            Command::Put { .. }
+            | Command::Delete { .. }
+            | Command::Write(_)
+            | Command::Commit(_) => self.next_answer(Operation::Write),
             _ => Answer::default(),
         };
         let mut reply = Err(ShardError::Unavailable);
@@ -291,6 +299,32 @@ impl<const IS_ON_DISK: bool> Service for LateService<IS_ON_DISK> {
 
     fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<ResponseBody> {
         self.app.read_response(key, found)
+    }
+
+    fn write_with_id(
+        &self,
+        id: TransactionId,
+        write: Mutation,
+    ) -> impl Future<Output = Result<Reply, Rejection>> + Send {
+        self.fast_path
+            .shards()
+            .shared
+            .script()
+            .pending
+            .writes_with_id += 1;
+        self.app.write_with_id(id, write)
+    }
+
+    fn begin_commit(
+        &self,
+        head: CommitHead,
+        body: &[u8],
+        permit: Permit,
+        principal: &Principal,
+    ) -> Option<HandlerFuture> {
+        let handler = self.app.begin_commit(head, body, permit, principal)?;
+        self.fast_path.shards().shared.script().pending.commits += 1;
+        Some(handler)
     }
 
     fn is_health_path(path: &str) -> bool {

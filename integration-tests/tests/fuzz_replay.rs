@@ -165,6 +165,11 @@ replays! {
 fn assert_all_kinds_pending(counts: &[PendingCounts]) {
     assert!(counts.iter().any(|count| count.reads > 0), "{counts:?}");
     assert!(counts.iter().any(|count| count.writes > 0), "{counts:?}");
+    assert!(
+        counts.iter().any(|count| count.writes_with_id > 0),
+        "{counts:?}"
+    );
+    assert!(counts.iter().any(|count| count.commits > 0), "{counts:?}");
     for on_disk in [false, true] {
         let has_failure =
             |count: &PendingCounts| count.failures > 0 && (count.syncs > 0) == on_disk;
@@ -211,7 +216,12 @@ fn draw_connection(rng: &mut Rng, shards: u8, client: u8) -> Vec<u8> {
     }
     input.push(b'\n');
     for _ in 0..rng.usize(1..12) {
-        let mut request = draw_request(rng).into_bytes();
+        let request = if rng.u8(..5) == 0 {
+            draw_commit(rng)
+        } else {
+            draw_request(rng)
+        };
+        let mut request = request.into_bytes();
         if rng.u8(..3) == 0 {
             let at = if rng.bool() {
                 0
@@ -251,5 +261,36 @@ fn draw_request(rng: &mut Rng) -> String {
         || "\r\n".to_owned(),
         |body| format!("content-length: {}\r\n\r\n{body}", body.len()),
     );
-    format!("{method} /keys/{key}{action} HTTP/1.1\r\nhost: h\r\n{header}{end}")
+    let id = draw_id(rng);
+    format!("{method} /keys/{key}{action} HTTP/1.1\r\nhost: h\r\n{header}{id}{end}")
+}
+
+/// Draws an `Idempotency-Key` header, or none. The ids are few, so that requests repeat and reuse them.
+fn draw_id(rng: &mut Rng) -> String {
+    match rng.u8(..12) {
+        id @ 0..4 => format!("idempotency-key: {id:032}\r\n"),
+        _ => String::new(),
+    }
+}
+
+fn draw_commit(rng: &mut Rng) -> String {
+    const BODIES: [&str; 5] = [
+        r#"{"writes":[{"op":"put","key":"a","text":"1"},{"op":"delete","key":"b"}]}"#,
+        r#"{"checks":[{"key":"a","version":null}],"writes":[{"op":"put","key":"a","text":"2"}]}"#,
+        r#"{"reads":[{"key":"a"},{"prefix":"a"}]}"#,
+        r#"{"reads":[{"key":"b"}],"receipts":["000000000000000000000000000000000001"]}"#,
+        r#"{"writes":[]}"#,
+    ];
+    let header = match rng.u8(..10) {
+        0 => "connection: keep-alive\r\n",
+        1 => "ttl: 9\r\n",
+        2 => "content-type: text/plain\r\n",
+        _ => "",
+    };
+    let (id, body) = (draw_id(rng), BODIES[rng.usize(..BODIES.len())]);
+    format!(
+        "POST /transactions HTTP/1.1\r\nhost: h\r\n{header}{id}content-type: application/json\r\n\
+         content-length: {}\r\n\r\n{body}",
+        body.len()
+    )
 }

@@ -62,6 +62,14 @@ impl ResponseBody {
         Self(Kind::Lost)
     }
 
+    /// Returns the whole body, if it is in memory.
+    pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
+        match &self.0 {
+            Kind::Buffered { rest, .. } => Some(rest),
+            Kind::Axum(_) | Kind::Lost => None,
+        }
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self.0, Kind::Lost)
     }

@@ -1,5 +1,7 @@
 //! The responses to a transaction, with results and failures at their places in the request.
 
+use std::collections::BTreeMap;
+
 use trandb_common::{
     Key, Reason, Version,
     limits::SESSION_KEYS_MAX,
@@ -58,7 +60,9 @@ pub fn response(body: &ValidTransaction, committed: Committed) -> TransactionRes
     let operations = body.operations();
     let versions = operations.writes.iter().zip(committed.versions);
     let versions = versions.filter_map(|(write, version)| Some((write.key().clone(), version?)));
-    let mut response = TransactionResponse::new(committed.id, versions.collect());
+    let mut response = TransactionResponse::new(committed.id, BTreeMap::new());
+    // `collect` would sort a vector first.
+    response.versions.extend(versions);
     let Some(mut found) = committed.reads.map(Vec::into_iter) else {
         response.results_omitted = true;
         return response;

@@ -25,13 +25,25 @@ pub enum Format {
     Cbor,
 }
 
+impl Format {
+    /// Parses a media type without parameters.
+    pub(crate) fn parse(media_type: &[u8]) -> Option<Self> {
+        let is = |known: &str| media_type.eq_ignore_ascii_case(known.as_bytes());
+        if is(JSON_CONTENT_TYPE) {
+            Some(Self::Json)
+        } else {
+            is(CBOR_CONTENT_TYPE).then_some(Self::Cbor)
+        }
+    }
+}
+
 /// Parsed headers of a commit request.
 #[derive(Debug, Clone, Copy)]
 pub struct CommitHead {
     /// The format of the body.
     pub format: Format,
     /// The `Idempotency-Key`.
-    id: Option<TransactionId>,
+    pub(crate) id: Option<TransactionId>,
 }
 
 /// Rejects the parameters that change the meaning of other requests. A transaction would run without them.
@@ -50,16 +62,13 @@ pub fn reject_query(query: Option<&str>) -> Result<(), Rejection> {
 
 /// Parses the headers of a commit.
 pub fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
-    let format = match headers::media_type(headers) {
-        Some(sent) if sent.eq_ignore_ascii_case(JSON_CONTENT_TYPE) => Format::Json,
-        Some(sent) if sent.eq_ignore_ascii_case(CBOR_CONTENT_TYPE) => Format::Cbor,
-        _ => {
-            return Err(Rejection::new(
-                ErrorCode::UnsupportedMediaType,
-                "A transaction needs Content-Type: application/json or application/cbor. This request \
-                 changed nothing.",
-            ));
-        }
+    let Some(format) = headers::media_type(headers).and_then(|sent| Format::parse(sent.as_bytes()))
+    else {
+        return Err(Rejection::new(
+            ErrorCode::UnsupportedMediaType,
+            "A transaction needs Content-Type: application/json or application/cbor. This request \
+             changed nothing.",
+        ));
     };
     headers::reject_unsupported_in_transaction(headers)?;
     let id = headers::idempotency_key(headers)?;

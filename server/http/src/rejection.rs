@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::{
-    HeaderMap, HeaderValue, Response, StatusCode,
+    HeaderMap, HeaderName, HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, RETRY_AFTER},
 };
 use serde::Serialize;
@@ -84,7 +84,7 @@ impl Rejection {
     /// Adds the receipt of a write with an id, if this failure is its outcome. After any other failure the client may
     /// still need the outcome of that id.
     #[must_use]
-    fn with_receipt(mut self, receipt: Receipt) -> Self {
+    pub(crate) fn with_receipt(mut self, receipt: Receipt) -> Self {
         let is_outcome = self.problem.status < 500
             && self.problem.status != 400
             && self.problem.code != ErrorCode::IdReused.as_str();
@@ -186,8 +186,8 @@ pub fn with_receipt(
 }
 
 fn insert_receipt(headers: &mut HeaderMap, receipt: Receipt) {
-    if let Ok(text) = HeaderValue::try_from(receipt.to_string()) {
-        headers.insert(RECEIPT_HEADER, text);
+    if let Ok(text) = HeaderValue::from_bytes(receipt.to_ascii().as_ref()) {
+        headers.insert(const { HeaderName::from_static(RECEIPT_HEADER) }, text);
     }
 }
 

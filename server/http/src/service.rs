@@ -10,15 +10,22 @@ use std::{
 
 use http::{HeaderValue, Response, request};
 use tokio::time::Instant;
-use trandb_common::{Key, Problem};
+use trandb_common::{Key, Mutation, Problem, TransactionId};
 use trandb_database::{Database, Shards, ValueWithTtl};
-use trandb_security::AccessControl;
+use trandb_engine::Reply;
+use trandb_security::{AccessControl, Principal};
 use trandb_telemetry::{
     metrics::{Metrics, RequestLabels},
     traces::Telemetry,
 };
 
-use crate::{RequestBody, ResponseBody, headers, in_flight::InFlightBytes, rejection::Rejection};
+use crate::{
+    RequestBody, ResponseBody,
+    commit_request::CommitHead,
+    headers,
+    in_flight::{InFlightBytes, Permit},
+    rejection::Rejection,
+};
 
 /// A cheaply cloned handle to the handlers and their state.
 ///
@@ -38,6 +45,23 @@ pub trait Service: Clone + Send + Sync + Unpin + 'static {
 
     /// Returns the response to a GET of `key` without preconditions.
     fn read_response(&self, key: &Key, found: Option<ValueWithTtl>) -> Response<ResponseBody>;
+
+    /// Carries out an authorized write of one key that has an id, and neither preconditions nor a session.
+    fn write_with_id(
+        &self,
+        id: TransactionId,
+        write: Mutation,
+    ) -> impl Future<Output = Result<Reply, Rejection>> + Send;
+
+    /// Returns the handler of a transaction whose whole `body` has arrived. Returns `None` and does nothing if the
+    /// body is invalid or forbidden.
+    fn begin_commit(
+        &self,
+        head: CommitHead,
+        body: &[u8],
+        permit: Permit,
+        principal: &Principal,
+    ) -> Option<HandlerFuture>;
 
     /// Returns whether `path` is served on connections above the connection limit.
     fn is_health_path(path: &str) -> bool;

@@ -72,7 +72,8 @@ fn write_rejection(error: database::Error, unmatchable: Option<Unmatchable>) -> 
     }
 }
 
-async fn transact<S: Shards>(
+/// Like [`write`](fn@write), for a write with options.
+pub async fn transact<S: Shards>(
     database: &Database<S>,
     options: WriteOptions,
     preconditions: Preconditions,
@@ -89,9 +90,13 @@ async fn transact<S: Shards>(
         Ok(transactions::Committed {
             versions, reads, ..
         }) => {
-            let result = reads.into_iter().flatten().flatten().map(Reply::Updated);
-            let version = versions.into_iter().flatten().map(Reply::Written);
-            return Ok(result.chain(version).next().unwrap_or(Reply::Ack));
+            return Ok(
+                match (reads.and_then(|mut reads| reads.pop()?), &versions[..]) {
+                    (Some(result), _) => Reply::Updated(result),
+                    (None, [Some(version)]) => Reply::Written(*version),
+                    (None, _) => Reply::Ack,
+                },
+            );
         }
         Err(transactions::Error::Inapplicable { error, .. }) => {
             return Err(database::Error::Inapplicable(error).into());

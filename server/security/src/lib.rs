@@ -16,9 +16,9 @@ pub mod tls;
 mod token_cache;
 mod tokens;
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
-use http::{header::AUTHORIZATION, request};
+use http::{Response, header::AUTHORIZATION, request};
 use trandb_common::{ErrorCode, Problem};
 use trandb_database::usage::UsageExchange;
 
@@ -30,7 +30,7 @@ pub use self::{
     token_cache::TokenCache,
     tokens::{Admission, Principal, Right, Token, Tokens, unauthorized},
 };
-use crate::{reload::Reloaded, tls::Tls};
+use crate::{challenge::Challenge, reload::Reloaded, tls::Tls};
 
 /// The settings of access control. The default admits all requests but those of foreign web pages.
 #[derive(Debug, Clone, Default)]
@@ -89,6 +89,38 @@ impl AccessControl {
     pub async fn balance_shares(self, cluster: Option<&dyn UsageExchange>, has_disk: bool) {
         if let Some(tokens) = self.tokens {
             fair_shares::balance(|| Arc::clone(&tokens.get().shares), cluster, has_disk).await;
+        }
+    }
+
+    /// Returns the client with this `Authorization` header, if it may use keys and has neither a rate nor a share.
+    pub fn unmetered_key_user(
+        &self,
+        cache: &mut TokenCache,
+        authorization: Option<&[u8]>,
+    ) -> Option<Principal> {
+        let Some(tokens) = &self.tokens else {
+            return Some(Principal::Unrestricted);
+        };
+        cache.find(&tokens.get(), authorization?)?;
+        Some(cache.principal())
+            .filter(|client| client.belongs_to(Audience::KeyUsers) && !client.is_metered())
+    }
+
+    /// Adds the challenge to a refusal by the database, and writes it to the audit log. The request was the latest that
+    /// `cache` has admitted.
+    pub fn report_refusal<B>(
+        &self,
+        cache: &TokenCache,
+        client: Option<SocketAddr>,
+        head: &request::Parts,
+        refusal: &mut Response<B>,
+    ) {
+        if self.tokens.is_some() {
+            Challenge::for_request(head).add_to(refusal);
+        }
+        if let Some(log) = &self.audit {
+            log.begin(head, client, cache.principal(), false)
+                .finish(refusal);
         }
     }
 

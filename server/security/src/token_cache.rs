@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     fair_shares::Share,
-    tokens::{Token, Tokens},
+    tokens::{Principal, Token, Tokens},
 };
 
 /// The result of a connection's latest lookup. A reload invalidates it.
@@ -23,6 +23,13 @@ impl TokenCache {
     #[inline]
     pub fn share(&self) -> Option<&Arc<Share>> {
         self.token.as_ref()?.share.as_ref()
+    }
+
+    /// The client with the latest token.
+    pub(super) fn principal(&self) -> Principal {
+        self.token
+            .clone()
+            .map_or(Principal::Anonymous, Principal::Token)
     }
 
     /// See [`Tokens::find`].

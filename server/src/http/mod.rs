@@ -1,7 +1,7 @@
 //! The routes and their handlers: [`App`], the whole service without sockets.
 //!
-//! `routes.rs` has the table of routes, and axum's router serves them. Only `/keys/{key}` bypasses the router,
-//! which would cost a tenth of the throughput of small reads.
+//! `routes.rs` has the table of routes, and axum's router serves them. Only `/keys/{key}` and commits bypass the
+//! router, which would cost a tenth of the throughput of small reads.
 //!
 //! Every error response is an `application/problem+json`, including those of the framework. Only input that
 //! is not HTTP gets a bare 400 or 431 from hyper, which then closes the connection.
@@ -44,16 +44,21 @@ use std::{
     time::Duration,
 };
 
+use axum::{Extension, extract::State};
 use http::{Method, Request, Response, header::CONTENT_LENGTH, request};
 use serde::de::DeserializeOwned;
-use trandb_common::{ErrorCode, Key, Problem, wire::Limits};
+use trandb_common::{ErrorCode, Key, Mutation, Problem, TransactionId, wire::Limits};
 use trandb_database::{Database, Shards, ValueWithTtl};
+use trandb_engine::Reply;
 use trandb_http::{
-    Arrival, HandlerFuture, Service, headers,
-    in_flight::InFlightBytes,
+    Arrival, HandlerFuture, Service,
+    commit_request::CommitHead,
+    headers,
+    in_flight::{InFlightBytes, Permit},
     json, key_segment, rejected,
     rejection::Rejection,
     reports::Reports,
+    single_write::{self, WriteOptions},
     upload::{self, IncomingBody, ReceivedValue},
 };
 pub use trandb_http::{BoxError, Phase, RequestBody, ResponseBody, ResponseFuture};
@@ -198,6 +203,15 @@ impl<S: Shards> App<S> {
         if let Some(refusal) = routes::refusal(&self.inner, &head) {
             return rejected(refusal);
         }
+        // The router would be a large part of the cost of a small transaction.
+        if head.method == Method::POST && head.uri.path() == RequestLabels::COMMIT.route {
+            let (inner, request) = (Arc::clone(&self.inner), Request::from_parts(head, body));
+            return Box::pin(transactions::commit(
+                State(inner),
+                Extension(principal),
+                request,
+            ));
+        }
         let has_body = head.method != Method::HEAD;
         let reports = self.inner.reports.for_path(head.uri.path());
         head.extensions.insert(principal);
@@ -238,6 +252,36 @@ impl<S: Shards> Service for App<S> {
         let preconditions = headers::Preconditions::default();
         keys::read_response(&self.inner, key, found, &preconditions, false)
             .unwrap_or_else(Rejection::into_response)
+    }
+
+    fn write_with_id(
+        &self,
+        id: TransactionId,
+        write: Mutation,
+    ) -> impl Future<Output = Result<Reply, Rejection>> + Send {
+        let options = WriteOptions {
+            id: Some(id),
+            session: None,
+        };
+        single_write::transact(
+            &self.inner.database,
+            options,
+            headers::Preconditions::default(),
+            write,
+        )
+    }
+
+    fn begin_commit(
+        &self,
+        head: CommitHead,
+        body: &[u8],
+        permit: Permit,
+        principal: &Principal,
+    ) -> Option<HandlerFuture> {
+        if body.len() as u64 > self.inner.settings.limits.transaction_body_bytes_max {
+            return None;
+        }
+        transactions::begin(Arc::clone(&self.inner), head, body, permit, principal).ok()
     }
 
     fn is_health_path(path: &str) -> bool {

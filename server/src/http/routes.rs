@@ -382,6 +382,9 @@ pub(super) fn path_template(path: &str) -> &'static str {
     if key_segment(path).is_some() {
         return "/keys/{key}";
     }
+    if let Some(literal) = PATHS.iter().find(|template| **template == path) {
+        return literal;
+    }
     let matches = |template: &&&str| {
         let mut segments = path.split('/');
         let mut expected = template.split('/');

@@ -13,13 +13,13 @@ use trandb_common::{
 };
 use trandb_database::{
     Shards,
-    transactions::{self, Error},
+    transactions::{self, Error, TransactionSpec},
 };
 use trandb_engine::ValidTransaction;
 use trandb_http::{
-    RequestBody, ResponseBody,
+    HandlerFuture, RequestBody, ResponseBody,
     commit::{response, result_bytes},
-    commit_request::{Format, parse_body, parse_commit_head, reject_query},
+    commit_request::{CommitHead, Format, parse_body, parse_commit_head, reject_query},
     encode::{encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
@@ -27,7 +27,7 @@ use trandb_http::{
     results::Demand,
     upload,
 };
-use trandb_security::{Principal, Right};
+use trandb_security::{Principal, Right, Unfinished};
 
 use super::Inner;
 
@@ -67,22 +67,56 @@ pub(super) async fn commit<S: Shards>(
     reject_query(request.uri().query())?;
     let head = parse_commit_head(request.headers())?;
     let mut body = request.into_body();
-    let (bytes, mut permit) = read_body(&inner, &mut body).await?;
-    let (transaction, mut acknowledged) = parse_body(head, &bytes)?;
+    let (bytes, permit) = read_body(&inner, &mut body).await?;
+    let handler = begin(inner, head, &bytes, permit, &principal)?;
     drop(bytes);
-    let body = transaction.body.clone();
-    if let Some(problem) = refusal(&principal, &body) {
+    handler.await
+}
+
+/// Parses and authorizes a transaction, takes its acknowledgements, and returns its handler. After an error nothing has
+/// happened.
+pub(super) fn begin<S: Shards>(
+    inner: Arc<Inner<S>>,
+    head: CommitHead,
+    bytes: &[u8],
+    permit: Permit,
+    principal: &Principal,
+) -> Result<HandlerFuture, Rejection> {
+    let (transaction, mut acknowledged) = parse_body(head, bytes)?;
+    if let Some(problem) = refusal(principal, &transaction.body) {
         return Err(problem.into());
     }
     // Ignore forbidden keys instead of refusing the request: a client also acknowledges its refused transactions.
     acknowledged
         .by_key
         .retain(|(_, key)| principal.has_right(Right::Check, key));
-    inner.database.acknowledge(acknowledged.by_key);
-    inner.database.hand_back(acknowledged.receipts);
-    let _unfinished = principal
+    if !acknowledged.by_key.is_empty() {
+        inner.database.acknowledge(acknowledged.by_key);
+    }
+    if !acknowledged.receipts.is_empty() {
+        inner.database.hand_back(acknowledged.receipts);
+    }
+    let unfinished = principal
         .share()
-        .map(|share| share.begin_operations(body.keys().count()));
+        .map(|share| share.begin_operations(transaction.body.keys().count()));
+    Ok(Box::pin(run(
+        inner,
+        transaction,
+        head.format,
+        permit,
+        unfinished,
+    )))
+}
+
+/// Runs a transaction once there is room for its results, and encodes them.
+async fn run<S: Shards>(
+    inner: Arc<Inner<S>>,
+    transaction: TransactionSpec,
+    format: Format,
+    mut permit: Permit,
+    _unfinished: Option<Unfinished>,
+) -> Result<Response<ResponseBody>, Rejection> {
+    let body = transaction.body.clone();
     let has_id = transaction.id.is_some();
     let receipt = transaction
         .id
@@ -110,11 +144,11 @@ pub(super) async fn commit<S: Shards>(
         Ok(committed) if has_id || body.has_writes() => {
             let bytes = result_bytes(&committed);
             let make_body = || response(&body, committed);
-            Ok(encode_write_response(in_flight, permit, head.format, bytes, make_body).await)
+            Ok(encode_write_response(in_flight, permit, format, bytes, make_body).await)
         }
         Ok(committed) => {
             let bytes = result_bytes(&committed);
-            encode_read_response(permit, head.format, bytes, || response(&body, committed))
+            encode_read_response(permit, format, bytes, || response(&body, committed))
         }
         Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
     };

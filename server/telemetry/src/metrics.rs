@@ -176,7 +176,7 @@ impl RequestLabels {
         route: "/keys/{key}/add",
     };
     /// Commit of a transaction.
-    const COMMIT: Self = Self {
+    pub const COMMIT: Self = Self {
         method: "POST",
         route: "/transactions",
     };

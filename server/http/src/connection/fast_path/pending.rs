@@ -1,7 +1,8 @@
-//! The response to a simple request that waits for the disk, for other nodes, or for its token's turn.
+//! The response to a simple request that may wait: for a lock, for the disk, for other nodes, or for its token's turn.
 
 use std::{
     fmt, io,
+    net::SocketAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -9,13 +10,13 @@ use std::{
 
 use bytes::{Buf as _, Bytes};
 use futures_util::future::BoxFuture;
-use http::{Response, StatusCode};
+use http::{Request, Response, StatusCode, request};
 use http_body::Body as _;
 use tokio::{io::AsyncWrite, time::Instant};
-use trandb_common::{Key, Mutation, Version};
+use trandb_common::{Key, Mutation, TransactionId, Value, Version, wire::receipt::Receipt};
 use trandb_database::{Error, Shards as _, ValueWithTtl};
 use trandb_engine::{Condition, Reply};
-use trandb_security::{Share, Unfinished};
+use trandb_security::{Share, TokenCache, Unfinished};
 use trandb_telemetry::metrics::RequestLabels;
 use trandb_trace::Recorder;
 
@@ -23,28 +24,30 @@ use super::{
     super::coalesce::Coalesce,
     response::{
         ConnectionHeaders, RESPONSE_BYTES_MAX, VALUE_BYTES_MAX, write_head, write_regular_head,
-        write_value,
+        write_value, write_with_receipt,
     },
 };
-use crate::{ResponseBody, Service, in_flight::Permit, rejection::Rejection};
+use crate::{HandlerFuture, ResponseBody, Service, in_flight::Permit, rejection::Rejection};
 
 /// The result of a request.
 enum Completion {
     Written(Version),
     /// A value of at most [`VALUE_BYTES_MAX`].
     Value(ValueWithTtl),
+    /// The version of a write with an id, and the sum of an addition.
+    WithReceipt(Version, Option<Value>, Receipt),
     /// Any other result, as the regular path would send it.
     Regular(Box<Response<ResponseBody>>),
 }
 
 impl Completion {
-    fn error(error: Error) -> Self {
-        Self::Regular(Box::new(Rejection::from(error).into_response()))
+    fn error(error: impl Into<Rejection>) -> Self {
+        Self::Regular(Box::new(error.into().into_response()))
     }
 
     fn status(&self) -> StatusCode {
         match self {
-            Self::Written(_) | Self::Value(_) => StatusCode::OK,
+            Self::Written(_) | Self::Value(_) | Self::WithReceipt(..) => StatusCode::OK,
             Self::Regular(response) => response.status(),
         }
     }
@@ -54,7 +57,10 @@ impl Completion {
 pub(super) struct PendingResponse {
     state: State,
     labels: RequestLabels,
-    since: Instant,
+    /// The key in the path, if there is an audit log.
+    audited_segment: Option<Box<str>>,
+    /// The time of the first poll that was pending.
+    waiting_since: Option<Instant>,
     unfinished: Option<Unfinished>,
     /// Whether the request has `Connection: keep-alive`.
     pub(super) wants_keep_alive: bool,
@@ -98,13 +104,8 @@ impl PendingResponse {
 
     /// Carries out a put or an addition, whose body is in flight until then.
     pub(super) fn write<S: Service>(app: &S, segment: &str, write: Mutation, body: Permit) -> Self {
-        let labels = if write.is_update() {
-            RequestLabels::ADD
-        } else {
-            RequestLabels::PUT_KEY
-        };
         let owned = app.clone();
-        Self::new(app, labels, segment, async move {
+        Self::new(app, labels_of(&write), segment, async move {
             let _body = body;
             match owned.database().write(write, Condition::default()).await {
                 Ok(Reply::Written(version)) => Completion::Written(version),
@@ -112,6 +113,44 @@ impl PendingResponse {
                 Ok(other) => unreachable!("a put or an addition is answered by {other:?}"),
                 Err(error) => Completion::error(error),
             }
+        })
+    }
+
+    /// Like [`write`](Self::write), for a write with an id.
+    pub(super) fn write_with_id<S: Service>(
+        app: &S,
+        segment: &str,
+        id: TransactionId,
+        write: Mutation,
+        body: Permit,
+    ) -> Self {
+        let owned = app.clone();
+        Self::new(app, labels_of(&write), segment, async move {
+            let _body = body;
+            let (receipt, is_put) = (
+                owned.database().receipt(id, write.key()),
+                !write.is_update(),
+            );
+            match owned.write_with_id(id, write).await {
+                Ok(Reply::Written(version)) if is_put => {
+                    Completion::WithReceipt(version, None, receipt)
+                }
+                Ok(Reply::Updated(sum)) => {
+                    Completion::WithReceipt(sum.version, Some(sum.value), receipt)
+                }
+                // Does not occur: every record keeps the version of a put, and the sum of an addition.
+                Ok(_) => Completion::error(Error::Unknown),
+                Err(rejection) => Completion::error(rejection.with_receipt(receipt)),
+            }
+        })
+    }
+
+    /// Runs the handler of a transaction.
+    pub(super) fn commit<S: Service>(app: &S, handler: HandlerFuture) -> Self {
+        Self::new(app, RequestLabels::COMMIT, "", async move {
+            Completion::Regular(Box::new(
+                handler.await.unwrap_or_else(Rejection::into_response),
+            ))
         })
     }
 
@@ -134,7 +173,8 @@ impl PendingResponse {
         Self {
             state: State::Waiting(request),
             labels,
-            since: Instant::now(),
+            audited_segment: app.access().audit.as_ref().map(|_| segment.into()),
+            waiting_since: None,
             wants_keep_alive: false,
             body_bytes: 0,
             unfinished: None,
@@ -166,21 +206,38 @@ impl PendingResponse {
         self
     }
 
-    /// Waits for the result, and writes the response to `stream`. Earlier responses are sent first.
+    /// The method and the path of the request, for the audit log.
+    fn head(&self) -> request::Parts {
+        let segment = self.audited_segment.as_deref().unwrap_or_default();
+        let request = Request::builder()
+            .method(self.labels.method)
+            .uri(self.labels.route.replace("{key}", segment));
+        request.body(()).unwrap_or_default().into_parts().0
+    }
+
+    /// Waits for the result, and writes the response to `stream`. Earlier responses are sent before a wait. `tokens` has
+    /// admitted the request of `client`.
     pub(super) fn poll_respond<S: Service>(
         &mut self,
         cx: &mut Context<'_>,
         app: &S,
+        tokens: &TokenCache,
+        client: Option<SocketAddr>,
         stream: &mut Coalesce<impl AsyncWrite + Unpin>,
         connection: ConnectionHeaders<'_>,
     ) -> Poll<io::Result<()>> {
         if let State::Waiting(request) = &mut self.state {
-            ready!(stream.poll_send_buffered(cx))?;
             let output = ready!(stream.poll_reserve(cx, RESPONSE_BYTES_MAX))?;
-            let completion = ready!(request.as_mut().poll(cx));
+            let Poll::Ready(completion) = request.as_mut().poll(cx) else {
+                self.waiting_since.get_or_insert_with(Instant::now);
+                ready!(stream.poll_send_buffered(cx))?;
+                return Poll::Pending;
+            };
             self.unfinished = None;
             let metrics = app.metrics();
-            metrics.record_wait(self.labels, self.since.elapsed());
+            if let Some(since) = self.waiting_since {
+                metrics.record_wait(self.labels, since.elapsed());
+            }
             match completion {
                 Completion::Written(version) => {
                     metrics.record_success(self.labels);
@@ -191,14 +248,29 @@ impl PendingResponse {
                     self.body_bytes = found.value.len() as u64;
                     write_value(output, &found, ttl, connection);
                 }
-                Completion::Regular(response) => {
+                Completion::WithReceipt(version, sum, receipt) => {
+                    metrics.record_success(self.labels);
+                    write_with_receipt(output, version, sum.as_ref(), receipt, connection);
+                }
+                Completion::Regular(mut response) => {
+                    if response.status() == StatusCode::FORBIDDEN {
+                        app.access()
+                            .report_refusal(tokens, client, &self.head(), &mut response);
+                    }
                     metrics.record_response(self.labels, &response);
                     self.body_bytes = response.body().size_hint().lower();
                     write_regular_head(output, &response, connection);
-                    self.state = State::Sending {
-                        body: response.into_body(),
-                        chunk: Bytes::new(),
-                    };
+                    match response.body().as_bytes() {
+                        Some(body) if body.len() <= VALUE_BYTES_MAX => {
+                            output.extend_from_slice(body)
+                        }
+                        _ => {
+                            self.state = State::Sending {
+                                body: response.into_body(),
+                                chunk: Bytes::new(),
+                            };
+                        }
+                    }
                 }
             }
         }
@@ -206,6 +278,14 @@ impl PendingResponse {
             State::Waiting(_) => Poll::Ready(Ok(())),
             State::Sending { body, chunk } => poll_send_body(cx, body, chunk, stream),
         }
+    }
+}
+
+fn labels_of(write: &Mutation) -> RequestLabels {
+    if write.is_update() {
+        RequestLabels::ADD
+    } else {
+        RequestLabels::PUT_KEY
     }
 }
 

@@ -1,30 +1,39 @@
-//! Simple requests: GET, PUT or `add` of one key, answered from bytes to bytes.
+//! Simple requests: GET, PUT or `add` of one key, and small transactions, answered from bytes to bytes.
 
-use std::{mem::MaybeUninit, sync::Arc};
+use std::{mem::MaybeUninit, str::FromStr, sync::Arc};
 
 use httparse::{Header, Status};
-use trandb_common::{Key, Mutation, Ttl, Update, Value, mutation::parse_integer, path};
-use trandb_database::{Shards as _, Written};
+use trandb_common::{
+    Key, Mutation, TransactionId, Ttl, Update, Value, mutation::parse_integer, path,
+};
+use trandb_database::{Shards as _, Written, ceiling::Pressure};
 use trandb_engine::Reply;
-use trandb_security::{Right, Share, TokenCache};
+use trandb_security::{Principal, Right, Share, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
 
 use super::{
     pending::PendingResponse,
     response::{ConnectionHeaders, VALUE_BYTES_MAX, write_head, write_value},
 };
-use crate::{Service, key_action};
+use crate::{
+    Service,
+    commit_request::{CommitHead, Format},
+    in_flight::Permit,
+    key_action,
+};
 
 /// More headers than ordinary clients and their proxies send.
 const HEADERS_MAX: usize = 32;
 
+/// Longer than the name of any known header, in bytes.
+const NAME_BYTES_MAX: usize = 32;
+
 /// Headers that do not affect the response to a simple request. Any other header makes a request not simple.
-const IGNORED_HEADERS: [&str; 14] = [
+const IGNORED_HEADERS: [&str; 13] = [
     "user-agent",
     "accept",
     "accept-encoding",
     "accept-language",
-    "content-type",
     "cache-control",
     "pragma",
     "forwarded",
@@ -52,9 +61,12 @@ pub(super) enum ParsedHead<'a> {
 /// A simple request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SimpleRequest<'a> {
-    /// The key, percent-encoded.
+    /// The key, percent-encoded. Empty for a transaction.
     pub(super) segment: &'a str,
-    action: Action<'a>,
+    action: Action,
+    body: &'a [u8],
+    /// The `Idempotency-Key`.
+    id: Option<TransactionId>,
     ttl: Option<Ttl>,
     /// The only `Host` header.
     pub(super) host: &'a [u8],
@@ -68,10 +80,11 @@ pub(super) struct SimpleRequest<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Action<'a> {
+enum Action {
     Get,
-    Put(&'a [u8]),
+    Put,
     Add(i64),
+    Commit(Format),
 }
 
 impl<'a> ParsedHead<'a> {
@@ -87,7 +100,9 @@ impl<'a> ParsedHead<'a> {
             Ok(Status::Partial) => return Self::Partial,
             Err(_) => return Self::UnknownLength,
         };
+        let is_commit = head.path == Some(RequestLabels::COMMIT.route);
         let segment = match head.method {
+            Some("POST") if is_commit => Some(""),
             Some("POST") => head
                 .path
                 .and_then(key_action)
@@ -113,8 +128,10 @@ impl<'a> ParsedHead<'a> {
             let segment = segment?;
             let body = input.get(head_bytes..usize::try_from(bytes).ok()?)?;
             let action = match (head.method?, content_length) {
-                ("GET", None) => Action::Get,
-                ("PUT", Some(_)) => Action::Put(body),
+                ("GET", None) if headers.id.is_none() => Action::Get,
+                ("PUT", Some(_)) => Action::Put,
+                ("POST", _) if is_commit && headers.ttl.is_some() => return None,
+                ("POST", _) if is_commit => Action::Commit(Format::parse(headers.content_type?)?),
                 ("POST", None | Some(0)) => Action::Add(1),
                 ("POST", _) => Action::Add(parse_integer(body)?),
                 _ => return None,
@@ -122,6 +139,8 @@ impl<'a> ParsedHead<'a> {
             let request = SimpleRequest {
                 segment,
                 action,
+                body,
+                id: headers.id,
                 ttl: headers.ttl,
                 host: headers.host?,
                 wants_keep_alive: headers.wants_keep_alive,
@@ -139,6 +158,9 @@ impl<'a> ParsedHead<'a> {
 /// The headers of a request that matter here.
 struct ParsedHeaders<'a> {
     content_length: Option<u64>,
+    /// The first `Content-Type` header.
+    content_type: Option<&'a [u8]>,
+    id: Option<TransactionId>,
     ttl: Option<Ttl>,
     host: Option<&'a [u8]>,
     authorization: Option<&'a [u8]>,
@@ -155,6 +177,8 @@ impl<'a> ParsedHeaders<'a> {
         const FRAMING: [&str; 3] = ["transfer-encoding", "expect", "upgrade"];
         let mut parsed = Self {
             content_length: None,
+            content_type: None,
+            id: None,
             ttl: None,
             host: None,
             authorization: None,
@@ -163,7 +187,9 @@ impl<'a> ParsedHeaders<'a> {
             is_simple: may_be_simple,
         };
         for Header { name, value } in headers {
-            let is = |known: &&str| name.eq_ignore_ascii_case(known);
+            let mut buffer = [0; NAME_BYTES_MAX];
+            let name = fold_case(name, &mut buffer);
+            let is = |known: &&str| name == known.as_bytes();
             if is(&"content-length") {
                 if parsed.content_length.is_some() {
                     return None;
@@ -182,11 +208,11 @@ impl<'a> ParsedHeaders<'a> {
                 parsed.is_simple &= parsed.authorization.is_none();
                 parsed.authorization = Some(value);
             } else if is(&"ttl") {
-                let ttl = str::from_utf8(value)
-                    .ok()
-                    .and_then(|text| text.parse().ok());
-                parsed.is_simple &= parsed.ttl.is_none() && ttl.is_some();
-                parsed.ttl = ttl;
+                parsed.is_simple &= parse_once(&mut parsed.ttl, value);
+            } else if is(&"idempotency-key") {
+                parsed.is_simple &= parse_once(&mut parsed.id, value);
+            } else if is(&"content-type") {
+                parsed.content_type.get_or_insert(value);
             } else if is(&"traceparent") {
                 parsed.has_traceparent = true;
             } else if FRAMING.iter().any(is) {
@@ -197,6 +223,25 @@ impl<'a> ParsedHeaders<'a> {
         }
         Some(parsed)
     }
+}
+
+/// Converts the beginning of a header's name to lower case, all bytes at once. No other character of a valid name becomes
+/// a letter or a dash.
+fn fold_case<'a>(name: &str, buffer: &'a mut [u8; NAME_BYTES_MAX]) -> &'a [u8] {
+    let length = name.len().min(NAME_BYTES_MAX);
+    buffer[..length].copy_from_slice(&name.as_bytes()[..length]);
+    for byte in &mut *buffer {
+        *byte |= b'a' ^ b'A';
+    }
+    &buffer[..length]
+}
+
+/// Parses a header into `field`. Returns `false` if the header is malformed or repeated.
+fn parse_once<T: FromStr>(field: &mut Option<T>, value: &[u8]) -> bool {
+    let parsed = str::from_utf8(value)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    parsed.is_some_and(|parsed| field.replace(parsed).is_none())
 }
 
 fn parse_decimal(digits: &[u8]) -> Option<u64> {
@@ -262,26 +307,23 @@ impl SimpleRequest<'_> {
         connection: ConnectionHeaders<'_>,
         output: &mut Vec<u8>,
     ) -> Handled {
-        let key = if self.has_escapes {
-            path::decode_key(self.segment)
-        } else {
-            Key::new(self.segment)
-        };
-        let Ok(key) = key else {
-            return Handled::No;
-        };
         if app.is_stopping() || app.refuses_data() {
             return Handled::No;
         }
-        let right = match self.action {
-            Action::Get => Right::Read,
-            Action::Put(_) => Right::Write,
-            Action::Add(_) => Right::Update,
+        if app.telemetry().may_sample(self.has_traceparent) {
+            return Handled::No;
+        }
+        if self.id.is_some() || matches!(self.action, Action::Commit(_)) {
+            return self
+                .begin_transaction(app, tokens)
+                .map_or(Handled::No, Handled::Pending);
+        }
+        let Some((key, right)) = self.target() else {
+            return Handled::No;
         };
         if !app
             .access()
             .admits_unmetered(tokens, self.authorization, right, key.as_str())
-            || app.telemetry().may_sample(self.has_traceparent)
         {
             return Handled::No;
         }
@@ -291,6 +333,73 @@ impl SimpleRequest<'_> {
             None => self.begin(app, key).map(Handled::Pending),
         };
         handled.unwrap_or(Handled::No)
+    }
+
+    /// The key, and the right that the request needs to it. Returns `None` without a valid key.
+    #[expect(clippy::inline_always, reason = "a call would copy the key twice")]
+    #[inline(always)]
+    fn target(&self) -> Option<(Key, Right)> {
+        let right = match self.action {
+            Action::Get => Right::Read,
+            Action::Put => Right::Write,
+            Action::Add(_) => Right::Update,
+            Action::Commit(_) => return None,
+        };
+        let key = if self.has_escapes {
+            path::decode_key(self.segment)
+        } else {
+            Key::new(self.segment)
+        };
+        Some((key.ok()?, right))
+    }
+
+    /// Begins a commit or a write with an id, unless the regular path has to charge or to refuse it.
+    #[inline(never)]
+    fn begin_transaction<S: Service>(
+        &self,
+        app: &S,
+        tokens: &mut TokenCache,
+    ) -> Option<PendingResponse> {
+        let principal = app
+            .access()
+            .unmetered_key_user(tokens, self.authorization)?;
+        // The regular path closes the connections of an overfull server.
+        if app.in_flight().ceiling().pressure() >= Pressure::Overfull {
+            return None;
+        }
+        let mut permit = app.in_flight().empty_permit();
+        permit.grow_upload(self.body.len() as u64).ok()?;
+        let Action::Commit(format) = self.action else {
+            return self.begin_write_with_id(app, &principal, permit);
+        };
+        let head = CommitHead {
+            format,
+            id: self.id,
+        };
+        let handler = app.begin_commit(head, self.body, permit, &principal)?;
+        Some(PendingResponse::commit(app, handler))
+    }
+
+    fn begin_write_with_id<S: Service>(
+        &self,
+        app: &S,
+        principal: &Principal,
+        body: Permit,
+    ) -> Option<PendingResponse> {
+        let (key, _) = self
+            .target()
+            .filter(|(key, right)| principal.has_right(*right, key))?;
+        app.in_flight()
+            .check_leaders(app.database(), [&key].into_iter(), None)
+            .ok()?;
+        let (id, write) = (self.id?, self.mutation(key)?);
+        Some(PendingResponse::write_with_id(
+            app,
+            self.segment,
+            id,
+            write,
+            body,
+        ))
     }
 
     /// Counts the request in `share`. Never inlined, so that a server without shares does not pay for this code.
@@ -318,7 +427,7 @@ impl SimpleRequest<'_> {
 
     fn body_bytes(&self) -> u64 {
         match self.action {
-            Action::Put(bytes) => bytes.len() as u64,
+            Action::Put | Action::Commit(_) => self.body.len() as u64,
             Action::Get | Action::Add(_) => 0,
         }
     }
@@ -343,19 +452,19 @@ impl SimpleRequest<'_> {
                 app.database().count_read(shard);
                 write_value(output, &found, ttl, connection);
             }
-            Action::Add(amount) => {
-                let Reply::Updated(sum) = app.database().try_mutate(self.addition(key, amount))?
-                else {
+            Action::Commit(_) => return None,
+            Action::Add(_) => {
+                let Reply::Updated(sum) = app.database().try_mutate(self.mutation(key)?)? else {
                     return None;
                 };
                 app.metrics().record_success(RequestLabels::ADD);
                 write_value(output, &sum, None, connection);
             }
-            Action::Put(bytes) => {
-                if !app.in_flight().has_room(bytes.len()) {
+            Action::Put => {
+                if !app.in_flight().has_room(self.body.len()) {
                     return None;
                 }
-                let value = Value::copy_from(bytes).ok()?;
+                let value = Value::copy_from(self.body).ok()?;
                 let version = match app.database().try_put(key, value, self.ttl)? {
                     Written::Settled(version) => version,
                     Written::Unsynced(version) => {
@@ -372,23 +481,25 @@ impl SimpleRequest<'_> {
 
     /// Begins a request that waits for its shard or for its turn, unless its body exceeds a limit.
     fn begin<S: Service>(&self, app: &S, key: Key) -> Option<PendingResponse> {
-        let (write, bytes) = match self.action {
-            Action::Get => return Some(PendingResponse::read(app, self.segment, key)),
-            Action::Add(amount) => (self.addition(key, amount), 0),
-            Action::Put(bytes) => (
-                Mutation::put(key, Value::copy_from(bytes).ok()?, self.ttl),
-                bytes.len(),
-            ),
-        };
-        let body = app.in_flight().try_acquire(bytes as u64)?;
+        if self.action == Action::Get {
+            return Some(PendingResponse::read(app, self.segment, key));
+        }
+        let write = self.mutation(key)?;
+        let body = app.in_flight().try_acquire(self.body_bytes())?;
         Some(PendingResponse::write(app, self.segment, write, body))
     }
 
-    fn addition(&self, key: Key, amount: i64) -> Mutation {
-        Mutation::Update {
-            key,
-            update: Update::Add(amount),
-            ttl: self.ttl,
+    /// The write of a put or an addition.
+    fn mutation(&self, key: Key) -> Option<Mutation> {
+        let ttl = self.ttl;
+        match self.action {
+            Action::Put => Some(Mutation::put(key, Value::copy_from(self.body).ok()?, ttl)),
+            Action::Add(amount) => Some(Mutation::Update {
+                key,
+                update: Update::Add(amount),
+                ttl,
+            }),
+            Action::Get | Action::Commit(_) => None,
         }
     }
 }
@@ -421,7 +532,7 @@ mod tests {
             "{parsed}"
         );
         let parsed = parse("PUT /keys/%C3%A4", "Content-Length: 5\r\n", "value");
-        let value = format!("action: Put({:?})", b"value");
+        let value = format!("action: Put, body: {:?}", b"value");
         assert!(
             parsed.contains("\"%C3%A4\"") && parsed.contains(&value),
             "{parsed}"

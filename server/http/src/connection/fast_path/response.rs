@@ -1,13 +1,21 @@
 //! Writes responses as text.
 
+#![expect(
+    clippy::inline_always,
+    reason = "most parts of a head are constants, which are then copied without a call"
+)]
+
 use std::{
     cell::Cell,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 use http_body::Body as _;
-use trandb_common::{Ttl, Version};
+use trandb_common::{
+    Ttl, Value, Version,
+    wire::receipt::{RECEIPT_HEADER, Receipt},
+};
 use trandb_engine::VersionedValue;
 
 use crate::ResponseBody;
@@ -46,7 +54,7 @@ pub(super) fn write_value(
 }
 
 /// Writes the head of a successful response, with additional `headers`.
-#[inline]
+#[inline(always)]
 pub(super) fn write_head(
     output: &mut Vec<u8>,
     version: Version,
@@ -54,13 +62,43 @@ pub(super) fn write_head(
     connection: ConnectionHeaders<'_>,
     content_length: usize,
 ) {
+    begin_head(output, version, headers);
+    end_head(output, connection, content_length as u64);
+}
+
+/// Writes the response to a successful write with an id. Only an addition has a `sum`.
+pub(super) fn write_with_receipt(
+    output: &mut Vec<u8>,
+    version: Version,
+    sum: Option<&Value>,
+    receipt: Receipt,
+    connection: ConnectionHeaders<'_>,
+) {
+    let (headers, body) = sum
+        .map(|sum| (VALUE_HEADERS, sum.as_bytes()))
+        .unwrap_or_default();
+    begin_head(output, version, headers);
+    write_header(output, RECEIPT_HEADER, receipt.to_ascii().as_ref());
+    end_head(output, connection, body.len() as u64);
+    output.extend_from_slice(body);
+}
+
+#[inline(always)]
+fn begin_head(output: &mut Vec<u8>, version: Version, headers: &str) {
     let mut buffer = [0; Version::TEXT_BYTES_MAX];
     let begin = version.write_text(&mut buffer);
     output.extend_from_slice(b"HTTP/1.1 200 OK\r\netag: \"");
     output.extend_from_slice(&buffer[begin..]);
     output.extend_from_slice(b"\"\r\ncache-control: no-store\r\n");
     output.extend_from_slice(headers.as_bytes());
-    end_head(output, connection, content_length as u64);
+}
+
+#[inline]
+fn write_header(output: &mut Vec<u8>, name: &str, value: &[u8]) {
+    output.extend_from_slice(name.as_bytes());
+    output.extend_from_slice(b": ");
+    output.extend_from_slice(value);
+    output.extend_from_slice(b"\r\n");
 }
 
 /// Writes the head of a response of the regular path, as hyper would. Its body must have a known length.
@@ -69,16 +107,17 @@ pub(super) fn write_regular_head(
     response: &Response<ResponseBody>,
     connection: ConnectionHeaders<'_>,
 ) {
-    output.extend_from_slice(format!("HTTP/1.1 {}\r\n", response.status()).as_bytes());
+    match response.status() {
+        StatusCode::OK => output.extend_from_slice(b"HTTP/1.1 200 OK\r\n"),
+        status => output.extend_from_slice(format!("HTTP/1.1 {status}\r\n").as_bytes()),
+    }
     for (name, value) in response.headers() {
-        for part in [name.as_ref(), &b": "[..], value.as_bytes(), b"\r\n"] {
-            output.extend_from_slice(part);
-        }
+        write_header(output, name.as_str(), value.as_bytes());
     }
     end_head(output, connection, response.body().size_hint().lower());
 }
 
-#[inline]
+#[inline(always)]
 fn end_head(output: &mut Vec<u8>, connection: ConnectionHeaders<'_>, content_length: u64) {
     match connection {
         ConnectionHeaders::None => {}
@@ -89,25 +128,34 @@ fn end_head(output: &mut Vec<u8>, connection: ConnectionHeaders<'_>, content_len
         }
         ConnectionHeaders::Close => output.extend_from_slice(b"connection: close\r\n"),
     }
-    output.extend_from_slice(b"content-length: ");
-    output.extend_from_slice(itoa::Buffer::new().format(content_length).as_bytes());
-    output.extend_from_slice(b"\r\ndate: ");
+    if content_length == 0 {
+        output.extend_from_slice(b"content-length: 0\r\ndate: ");
+    } else {
+        output.extend_from_slice(b"content-length: ");
+        output.extend_from_slice(itoa::Buffer::new().format(content_length).as_bytes());
+        output.extend_from_slice(b"\r\ndate: ");
+    }
     output.extend_from_slice(&http_date());
     output.extend_from_slice(b"\r\n\r\n");
 }
 
 /// The current time as a `Date` header. Each thread formats it once a second.
 fn http_date() -> [u8; DATE_BYTES] {
-    thread_local!(static CACHED: Cell<(u64, [u8; DATE_BYTES])> = const { Cell::new((u64::MAX, [0; DATE_BYTES])) });
+    thread_local! {
+        /// The start and the end of a second, and its text.
+        static CACHED: Cell<(SystemTime, SystemTime, [u8; DATE_BYTES])> =
+            const { Cell::new((UNIX_EPOCH, UNIX_EPOCH, [0; DATE_BYTES])) };
+    }
     #[expect(clippy::disallowed_methods, reason = "responses carry the time")]
     let now = SystemTime::now();
-    let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let (cached_second, mut date) = CACHED.get();
-    if second != cached_second {
+    let (start, end, mut date) = CACHED.get();
+    if !(start..end).contains(&now) {
+        let second = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let start = UNIX_EPOCH + Duration::from_secs(second);
         // The length is constant up to the year 9999.
         let text = httpdate::fmt_http_date(now);
         date = text.as_bytes().try_into().unwrap_or(date);
-        CACHED.set((second, date));
+        CACHED.set((start, start + Duration::from_secs(1), date));
     }
     date
 }

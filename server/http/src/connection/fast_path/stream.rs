@@ -185,7 +185,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
         } else {
             keep_alive(self.keep_alive.as_ref(), pending.wants_keep_alive)
         };
-        let responded = ready!(pending.poll_respond(cx, &self.app, &mut self.inner, connection));
+        let (app, tokens, client) = (&self.app, &self.tokens, self.filter.client);
+        let responded =
+            ready!(pending.poll_respond(cx, app, tokens, client, &mut self.inner, connection));
         if let Some(share) = self.tokens.share().filter(|_| pending.body_bytes > 0) {
             share.charge(0, pending.body_bytes);
         }
@@ -279,7 +281,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> AsyncRead for FastPathStream
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        ready!(this.poll_pending(cx))?;
+        if this.pending.is_some() {
+            ready!(this.poll_pending(cx))?;
+        }
         let begin = buffer.filled().len();
         let mut budget = RESPONSES_PER_READ;
         loop {
@@ -429,6 +433,39 @@ pub(super) mod tests {
             assert_eq!(read(&mut server), None);
             assert_eq!(responses(&mut client).await.len(), 1);
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn transaction_needs_an_unmetered_token_with_its_rights() {
+        let commit =
+            "POST /transactions HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\n\r\n";
+        let write = put("one").replace("host:", &format!("idempotency-key: {:032}\r\nhost:", 1));
+        let admin = |name| TokenEntry {
+            admin: true,
+            ..TokenEntry::new(name, name)
+        };
+        let reader = || TokenEntry {
+            read: vec![String::new()].into(),
+            ..TokenEntry::new("a", "a")
+        };
+        // The service refuses each write as overloaded, and each commit as forbidden.
+        for (tokens, request, answer) in [
+            (vec![admin("a")], write.as_str(), Some("overloaded")),
+            (vec![reader()], &write, None),
+            (vec![reader()], commit, Some("insufficient_scope")),
+            (vec![TokenEntry::new("a", "a")], commit, None),
+            (vec![admin("b")], commit, None),
+            (vec![admin("a"), admin("b")], commit, None),
+        ] {
+            let (mut client, mut server) = connection();
+            server.app.access.tokens = Some(Tokens::fixed(tokens));
+            let request = request.replace("host:", "authorization: Bearer a\r\nhost:");
+            client.write_all(request.as_bytes()).await.expect("sent");
+            assert_eq!(read(&mut server), answer.is_none().then_some(request));
+            if let Some(answer) = answer {
+                assert!(responses(&mut client).await[0].contains(answer), "{answer}");
+            }
         }
     }
 

@@ -3,14 +3,18 @@
 use std::{num::NonZeroU16, sync::Arc};
 
 use http::{Response, request};
-use trandb_common::Key;
+use trandb_common::{Key, Mutation, TransactionId};
 use trandb_database::{Database, ValueWithTtl, transactions::TransactionContext};
+use trandb_engine::Reply;
 use trandb_local::{LocalShards, MemoryBudget};
-use trandb_security::AccessControl;
+use trandb_security::{AccessControl, Principal};
 use trandb_telemetry::{metrics::Metrics, traces::Telemetry};
 
 use crate::{
-    Arrival, Phase, RequestBody, ResponseBody, ResponseFuture, Service, in_flight::InFlightBytes,
+    Arrival, HandlerFuture, Phase, RequestBody, ResponseBody, ResponseFuture, Service,
+    commit_request::CommitHead,
+    in_flight::{InFlightBytes, Permit},
+    rejection::Rejection,
 };
 
 #[derive(Clone)]
@@ -44,6 +48,26 @@ impl Service for WithoutHandlers {
 
     fn read_response(&self, _: &Key, _: Option<ValueWithTtl>) -> Response<ResponseBody> {
         unreachable!("no read of local shards is pending")
+    }
+
+    fn write_with_id(
+        &self,
+        _: TransactionId,
+        _: Mutation,
+    ) -> impl Future<Output = Result<Reply, Rejection>> + Send {
+        std::future::ready(Err(crate::upload::overloaded()))
+    }
+
+    fn begin_commit(
+        &self,
+        _: CommitHead,
+        _: &[u8],
+        _: Permit,
+        _: &Principal,
+    ) -> Option<HandlerFuture> {
+        Some(crate::rejected(
+            trandb_security::forbidden("A claim.").into(),
+        ))
     }
 
     fn is_health_path(_: &str) -> bool {
