@@ -23,8 +23,8 @@ use trandb_trace::Recorder;
 use super::{
     super::coalesce::Coalesce,
     response::{
-        ConnectionHeaders, RESPONSE_BYTES_MAX, VALUE_BYTES_MAX, write_head, write_regular_head,
-        write_value, write_with_receipt,
+        ConnectionHeaders, RESPONSE_BYTES_MAX, VALUE_BYTES_MAX, write_regular_head, write_value,
+        write_version, write_with_receipt,
     },
 };
 use crate::{HandlerFuture, ResponseBody, Service, in_flight::Permit, rejection::Rejection};
@@ -241,7 +241,7 @@ impl PendingResponse {
             match completion {
                 Completion::Written(version) => {
                     metrics.record_success(self.labels);
-                    write_head(output, version, "", connection, 0);
+                    write_version(output, version, connection);
                 }
                 Completion::Value((found, ttl)) => {
                     metrics.record_success(self.labels);

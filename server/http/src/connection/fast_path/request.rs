@@ -13,7 +13,7 @@ use trandb_telemetry::metrics::RequestLabels;
 
 use super::{
     pending::PendingResponse,
-    response::{ConnectionHeaders, VALUE_BYTES_MAX, write_head, write_value},
+    response::{ConnectionHeaders, VALUE_BYTES_MAX, write_value, write_version},
 };
 use crate::{
     Service,
@@ -473,7 +473,7 @@ impl SimpleRequest<'_> {
                     }
                 };
                 app.metrics().record_success(RequestLabels::PUT_KEY);
-                write_head(output, version, "", connection, 0);
+                write_version(output, version, connection);
             }
         }
         Some(Handled::Responded)

@@ -49,21 +49,20 @@ pub(super) fn write_value(
 ) {
     let with_ttl = ttl.map(|ttl| format!("{VALUE_HEADERS}ttl: {ttl}\r\n"));
     let headers = with_ttl.as_deref().unwrap_or(VALUE_HEADERS);
-    write_head(output, *version, headers, connection, value.len());
+    begin_head(output, *version, headers);
+    end_head(output, connection, value.len() as u64);
     output.extend_from_slice(value.as_bytes());
 }
 
-/// Writes the head of a successful response, with additional `headers`.
-#[inline(always)]
-pub(super) fn write_head(
+/// Writes the response to a successful put. Inlined into its large caller, each of its copies would be a call.
+#[inline(never)]
+pub(super) fn write_version(
     output: &mut Vec<u8>,
     version: Version,
-    headers: &str,
     connection: ConnectionHeaders<'_>,
-    content_length: usize,
 ) {
-    begin_head(output, version, headers);
-    end_head(output, connection, content_length as u64);
+    begin_head(output, version, "");
+    end_head(output, connection, 0);
 }
 
 /// Writes the response to a successful write with an id. Only an addition has a `sum`.
