@@ -437,10 +437,10 @@ planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-d
     "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
     "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`, `round-trips`
 [group('benchmarks')]
 bench *FLAGS:
-    @case "${1-}" in clients | client-failover) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
+    @case "${1-}" in clients | client-failover | round-trips) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
 
 _bench-servers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench "$@"
@@ -453,6 +453,9 @@ _bench-client-failover *FLAGS: _static-binary _python-client
     {{ build_as_for_tests }} --bin trandb-driver
     {{ target_dir }}/python-client/bin/python -B client/python/bench/failover.py --server {{ shipped }}/trandb-server \
         --rust-driver {{ target_dir }}/debug/trandb-driver "$@"
+
+_bench-round-trips *FLAGS: _static-binary _python-client
+    {{ target_dir }}/python-client/bin/python -B client/python/bench/round_trips.py --server {{ shipped }}/trandb-server "$@"
 
 # Measure against Redis, Valkey, memcached, nginx, webdis and etcd, as far as they are installed; `cluster`: three nodes against etcd's
 [group('benchmarks')]

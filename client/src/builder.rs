@@ -52,9 +52,19 @@ pub struct ClientBuilder {
     try_timeout: Option<Duration>,
     retry: RetryPolicy,
     jitter_seed: Option<u64>,
-    prefer_leaders: bool,
+    routing: Routing,
     spread_requests: bool,
     token: Option<TokenSource>,
+}
+
+/// The leaders that get requests directly.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Routing {
+    Off,
+    /// The leaders among the endpoints.
+    Listed,
+    /// All leaders, at the addresses that they advertise.
+    Advertised,
 }
 
 impl Client {
@@ -88,14 +98,16 @@ impl ClientBuilder {
             try_timeout: None,
             retry: RetryPolicy::default(),
             jitter_seed: None,
-            prefer_leaders: false,
+            routing: Routing::Listed,
             spread_requests: false,
             token: None,
         }
     }
 
-    /// Adds a server, as `http://host:port`. Requests stay with one endpoint while it responds, and
-    /// fail over to the next in order when it does not. The default is `http://127.0.0.1:8080`.
+    /// Adds a server, as `http://host:port`. The default is `http://127.0.0.1:8080`.
+    ///
+    /// A request goes to the endpoint that leads the shard of its key, once the client has found that endpoint in the
+    /// background. Other requests stay with one endpoint while it responds, and then fail over to the next in order.
     ///
     /// The path of a gateway ends with a slash: `http://gateway/db/`.
     pub fn endpoint(mut self, url: impl AsRef<str>) -> Self {
@@ -184,21 +196,24 @@ impl ClientBuilder {
         self
     }
 
-    /// Gives the calls to the endpoints in turn. An endpoint that has failed is left out, and one call tries it again
-    /// every ten seconds.
+    /// Gives the calls to the endpoints in turn, whichever of them leads. An endpoint that has failed is left out, and
+    /// one call tries it again every ten seconds.
     pub fn spread_requests(mut self) -> Self {
         self.spread_requests = true;
         self
     }
 
-    /// Sends requests for a key to the node that leads the key's shard, and transactions to the
-    /// leader of their first key's shard. This saves a hop between nodes.
-    ///
-    /// The client refreshes the leaders from its endpoints in the background, every few seconds
-    /// while it is used. It falls back to the endpoints while a leader is unknown or fails. The
-    /// client must be able to reach the nodes at the addresses in `/cluster` (`--advertise`).
+    /// Also sends requests to leaders that are not among the endpoints. The client must be able to reach the nodes at
+    /// the addresses in `/cluster` (`--advertise`). It falls back to the endpoints while a leader is unknown or fails.
     pub fn prefer_leaders(mut self) -> Self {
-        self.prefer_leaders = true;
+        self.routing = Routing::Advertised;
+        self
+    }
+
+    /// Keeps all requests at one endpoint while it responds, whichever node leads. This suits a client that mostly
+    /// reads, and whose first endpoint is much nearer than the leaders.
+    pub fn ignore_leaders(mut self) -> Self {
+        self.routing = Routing::Off;
         self
     }
 
@@ -234,10 +249,13 @@ impl ClientBuilder {
         }
         let token = self.token.map(Token::load).transpose()?;
         let uses_tls = endpoints.iter().any(Endpoint::is_https);
-        let leaders = endpoints
-            .first()
-            .filter(|_| self.prefer_leaders)
-            .map(LeaderCache::new);
+        let finds_leaders = match self.routing {
+            Routing::Off => false,
+            Routing::Listed => endpoints.len() > 1 && !self.spread_requests,
+            Routing::Advertised => true,
+        };
+        let leaders = finds_leaders
+            .then(|| LeaderCache::new(endpoints.len(), self.routing == Routing::Advertised));
         let endpoints = Balancer::new(endpoints, self.spread_requests)
             .ok_or_else(|| Error::configuration("there is no endpoint", None))?;
         let reports_progress = self.transport.is_none();

@@ -1,50 +1,71 @@
 //! A cache of the shards' leaders, which saves a hop between nodes.
 //!
-//! Entries may be stale without harm, because any node serves any key. The cache is refreshed
-//! periodically while it is used, and drops leaders that fail.
+//! In a *lookup*, each endpoint reports the shards that it leads itself. So a leader in the cache has responded to this
+//! client, whatever address it advertises. An outdated entry is harmless, because any node serves any key.
 
 use std::{
+    collections::HashMap,
     num::NonZeroU16,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use tokio::time::Instant;
-use trandb_common::{Key, Partitioning, wire::cluster::ClusterStatus};
+use trandb_common::{
+    Partitioning,
+    wire::cluster::{ClusterOverview, ClusterStatus},
+};
 
 use crate::Endpoint;
 
-/// The age at which the cache is refreshed.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The least number of calls before each lookup. A client with few calls would gain less than the lookup costs.
+const LOOKUP_CALLS_MIN: u32 = 8;
 
-/// The shortest interval between two refreshes, used while an entry is known to be wrong.
-const STALE_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest interval between two lookups.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Shorter than the interval, so that lookups do not overlap.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time for which lookups ignore a failed leader. It may still report its shards, but serve no request.
+const AVOID_TIME: Duration = Duration::from_secs(30);
 
 /// The leaders of a cluster, as far as the client knows them.
 #[derive(Debug)]
 pub(crate) struct LeaderCache {
-    /// The scheme of the configured endpoints, `http` or `https`.
-    scheme: String,
+    /// Whether an endpoint's report also names other leaders, by their advertised addresses.
+    uses_advertised: bool,
     state: Mutex<CacheState>,
 }
 
 #[derive(Debug, Default)]
 struct CacheState {
     /// The leader of each shard. Empty while nothing is known, or without a cluster.
-    by_shard: Vec<Option<Arc<Endpoint>>>,
+    by_shard: Vec<Option<Leader>>,
     partitioning: Partitioning,
-    refreshed_at: Option<Instant>,
-    /// A leader failed or is missing, so the next refresh comes early.
-    is_stale: bool,
+    /// The id of each endpoint's cluster.
+    clusters: Vec<Option<String>>,
+    avoided_until: HashMap<Endpoint, Instant>,
+    calls_since_lookup: u32,
+    looked_up_at: Option<Instant>,
+}
+
+#[derive(Debug, Clone)]
+struct Leader {
+    endpoint: Arc<Endpoint>,
+    /// The index of the endpoint that has reported this leader.
+    reporter: usize,
 }
 
 impl LeaderCache {
-    pub(crate) fn new(like: &Endpoint) -> Self {
-        let url = like.to_string();
-        let scheme = url.split(':').next().unwrap_or("http").to_owned();
+    pub(crate) fn new(endpoint_count: usize, uses_advertised: bool) -> Self {
+        let state = Mutex::new(CacheState {
+            clusters: vec![None; endpoint_count],
+            ..CacheState::default()
+        });
         Self {
-            scheme,
-            state: Mutex::default(),
+            uses_advertised,
+            state,
         }
     }
 
@@ -53,173 +74,106 @@ impl LeaderCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the leader of `key`'s shard, if it is known.
-    pub(crate) fn leader_of(&self, key: &Key) -> Option<Arc<Endpoint>> {
+    /// Returns the leader of `key`'s shard, if it is known and in the cluster of the endpoint `current`. A later
+    /// endpoint may belong to a standby cluster, which must get no request before a failover.
+    pub(crate) fn leader_of(&self, key: &str, current: usize) -> Option<Arc<Endpoint>> {
         let known = self.state();
         let count = NonZeroU16::new(u16::try_from(known.by_shard.len()).ok()?)?;
-        known.by_shard[usize::from(known.partitioning.shard(key.as_bytes(), count))].clone()
+        let shard = known.partitioning.shard(key.as_bytes(), count);
+        let leader = known.by_shard[usize::from(shard)].as_ref()?;
+        (known.clusters[leader.reporter] == known.clusters[current])
+            .then(|| Arc::clone(&leader.endpoint))
     }
 
-    /// Returns the partition of the keys with `prefix`, if they have one.
-    pub(crate) fn partition_of(&self, prefix: &str) -> Option<Key> {
-        Key::new(self.state().partitioning.partition_of(prefix)?).ok()
-    }
-
-    /// Replaces the patterns. Those of a later release that this client cannot read count as none.
-    pub(crate) fn set_partitions(&self, patterns: &[String]) {
-        self.state().partitioning = Partitioning::new(patterns).unwrap_or_default();
-    }
-
-    /// Returns whether a refresh is due, and if so claims it: other callers get `false` until the
-    /// next interval.
-    pub(crate) fn claim_refresh(&self, now: Instant) -> bool {
+    /// Counts a call, and returns whether its caller must start a lookup.
+    pub(crate) fn claim_lookup(&self, now: Instant) -> bool {
         let mut known = self.state();
-        let pause = if known.is_stale {
-            STALE_REFRESH_INTERVAL
-        } else {
-            REFRESH_INTERVAL
-        };
-        let is_time = known
-            .refreshed_at
-            .is_none_or(|refreshed_at| now >= refreshed_at + pause);
-        if is_time {
-            known.refreshed_at = Some(now);
+        known.calls_since_lookup = known.calls_since_lookup.saturating_add(1);
+        let is_due = known.calls_since_lookup >= LOOKUP_CALLS_MIN
+            && known
+                .looked_up_at
+                .is_none_or(|at| now >= at + LOOKUP_INTERVAL);
+        if is_due {
+            (known.calls_since_lookup, known.looked_up_at) = (0, Some(now));
         }
-        is_time
+        is_due
     }
 
-    /// Removes a leader that failed.
-    pub(crate) fn remove(&self, endpoint: &Arc<Endpoint>) {
-        let mut known = self.state();
-        known.is_stale = true;
-        let forgotten = known.by_shard.iter_mut();
-        for leader in forgotten.filter(|leader| leader.as_ref() == Some(endpoint)) {
-            *leader = None;
+    /// Forgets the shards of `endpoint`, and returns whether it had any.
+    pub(crate) fn forget(&self, endpoint: &Endpoint) -> bool {
+        let mut has_led = false;
+        for leader in &mut self.state().by_shard {
+            has_led |= leader.take_if(|it| *it.endpoint == *endpoint).is_some();
+        }
+        has_led
+    }
+
+    /// Forgets the shards of a failed endpoint. If it had any, the next lookups ignore it.
+    pub(crate) fn avoid(&self, endpoint: &Endpoint) {
+        if self.forget(endpoint) {
+            let until = Instant::now() + AVOID_TIME;
+            self.state().avoided_until.insert(endpoint.clone(), until);
         }
     }
 
-    /// Replaces the cache with the leaders in `status`.
-    pub(crate) fn update(&self, status: &ClusterStatus) {
-        let address = |node| {
-            let mut members = status.members.iter();
-            let leader = members.find(|member| Some(member.node) == node)?;
-            let url = format!("{}://{}", self.scheme, leader.address);
-            url.parse().ok().map(Arc::new)
-        };
-        let mut of_shards = Vec::new();
-        for group in &status.groups {
-            let Some(shard) = group.shard.map(usize::from) else {
-                continue;
-            };
-            if of_shards.len() <= shard {
-                of_shards.resize(shard + 1, None);
+    /// Replaces the earlier report of `endpoint`, which has the index `reporter`.
+    pub(crate) fn update(&self, reporter: usize, endpoint: &Endpoint, overview: &ClusterOverview) {
+        let status = &overview.report.status;
+        let own = Arc::new(endpoint.clone());
+        let locate = |node| {
+            if Some(node) == status.node {
+                Some(Arc::clone(&own))
+            } else if self.uses_advertised {
+                advertised_endpoint(status, node, endpoint).map(Arc::new)
+            } else {
+                None
             }
-            of_shards[shard] = address(group.leader);
+        };
+        let shards = status.groups.iter().filter(|group| group.shard.is_some());
+        let reported: Vec<_> = shards.map(|group| group.leader.and_then(locate)).collect();
+
+        let (known, now) = (&mut *self.state(), Instant::now());
+        known.clusters[reporter].clone_from(&status.cluster);
+        known.avoided_until.retain(|_, until| *until > now);
+        for leader in &mut known.by_shard {
+            leader.take_if(|leader| leader.reporter == reporter);
         }
-        let mut known = self.state();
-        // A shard without a leader will soon elect one.
-        known.is_stale = of_shards.iter().any(Option::is_none);
-        known.by_shard = of_shards;
+        // A node that is cut off or still joining may have an outdated number of shards.
+        if reported.iter().all(Option::is_none) {
+            return;
+        }
+        // Patterns of a later release that this client cannot read count as none.
+        known.partitioning = Partitioning::new(&overview.partitions).unwrap_or_default();
+        known.by_shard.resize(reported.len(), None);
+        for (leader, found) in known.by_shard.iter_mut().zip(reported) {
+            if let Some(endpoint) = found.filter(|it| !known.avoided_until.contains_key(&**it)) {
+                *leader = Some(Leader { endpoint, reporter });
+            }
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
+/// Forgets a leader if the caller cancels its attempt. A caller's own short timeout would otherwise send every call to
+/// a silent leader.
+pub(crate) struct ForgetOnCancel<'a>(pub(crate) Option<(&'a LeaderCache, &'a Endpoint)>);
 
-    use super::*;
-
-    fn leaders() -> LeaderCache {
-        LeaderCache::new(&"http://seed:1".parse().expect("legal"))
+impl ForgetOnCancel<'_> {
+    pub(crate) fn disarm(mut self) {
+        self.0 = None;
     }
+}
 
-    /// A cluster of the nodes 4 and 5, with these leaders of its shards.
-    fn status(leaders: &[Option<u64>]) -> ClusterStatus {
-        let member = |node: u64| {
-            json!({"name": format!("n{node}"), "node": node, "address": format!("n{node}:8080"),
-                "peer_address": "", "zone": "", "state": "up", "leads": 0})
-        };
-        let group = |shard: Option<usize>, leader| {
-            json!({"shard": shard, "epoch": 0, "role": "follower", "term": 1, "leader": leader,
-                "voters": [4, 5], "changing": false, "lag": 0, "lagging": {}, "ready": true})
-        };
-        let shards = leaders.iter().enumerate();
-        let groups = shards.map(|(shard, leader)| group(Some(shard), *leader));
-        let groups: Vec<_> = std::iter::once(group(None, Some(4)))
-            .chain(groups)
-            .collect();
-        serde_json::from_value(
-            json!({"clustered": true, "ready": true, "cluster": "c", "node": 4,
-            "map_version": 1, "members": [member(4), member(5)], "groups": groups}),
-        )
-        .expect("a status")
+impl Drop for ForgetOnCancel<'_> {
+    fn drop(&mut self) {
+        if let Some((leaders, endpoint)) = self.0 {
+            leaders.forget(endpoint);
+        }
     }
+}
 
-    fn leader_of(leaders: &LeaderCache, key: &str) -> Option<String> {
-        let key = Key::new(key).expect("legal");
-        Some(leaders.leader_of(&key)?.to_string())
-    }
-
-    fn key_of(shard: u16, shards: u16) -> String {
-        let shards = NonZeroU16::new(shards).expect("not 0");
-        let names = (0..).map(|number| format!("k{number}"));
-        let is_there = |name: &String| Key::new(name).expect("legal").shard(shards) == shard;
-        names.into_iter().find(is_there).expect("there are many")
-    }
-
-    #[test]
-    fn key_maps_to_its_shard_leader() {
-        let leaders = leaders();
-        assert_eq!(leader_of(&leaders, "k"), None, "nothing is known");
-        leaders.update(&status(&[Some(5), Some(4), None, Some(6)]));
-        let [on_five, on_four, leaderless, on_unknown] = [0, 1, 2, 3].map(|shard| key_of(shard, 4));
-        assert_eq!(
-            leader_of(&leaders, &on_five).as_deref(),
-            Some("http://n5:8080")
-        );
-        assert_eq!(
-            leader_of(&leaders, &on_four).as_deref(),
-            Some("http://n4:8080")
-        );
-        assert_eq!(leader_of(&leaders, &leaderless), None);
-        assert_eq!(leader_of(&leaders, &on_unknown), None, "it is no member");
-        leaders.update(&ClusterStatus::default());
-        assert_eq!(leader_of(&leaders, &on_five), None, "there is no cluster");
-    }
-
-    #[test]
-    fn failed_leader_is_removed_others_stay() {
-        let leaders = leaders();
-        leaders.update(&status(&[Some(4), Some(5), Some(4)]));
-        let four = leaders.leader_of(&Key::new(&key_of(0, 3)).expect("legal"));
-        leaders.remove(&four.expect("known"));
-        let known = [0, 1, 2].map(|shard| leader_of(&leaders, &key_of(shard, 3)).is_some());
-        assert_eq!(known, [false, true, false]);
-    }
-
-    #[test]
-    fn stale_cache_is_refreshed_sooner() {
-        let leaders = leaders();
-        let start = Instant::now();
-        let at = |time| leaders.claim_refresh(start + time);
-        let moment = Duration::from_millis(1);
-        assert!(at(Duration::ZERO), "never refreshed");
-        leaders.update(&status(&[Some(4)]));
-        assert!(!at(REFRESH_INTERVAL.saturating_sub(moment)));
-        assert!(at(REFRESH_INTERVAL));
-        leaders.remove(
-            &leaders
-                .leader_of(&Key::new("k").expect("legal"))
-                .expect("known"),
-        );
-        assert!(!at(
-            (REFRESH_INTERVAL + STALE_REFRESH_INTERVAL).saturating_sub(moment)
-        ));
-        assert!(at(REFRESH_INTERVAL + STALE_REFRESH_INTERVAL));
-        leaders.update(&status(&[None]));
-        assert!(
-            at(REFRESH_INTERVAL + 2 * STALE_REFRESH_INTERVAL),
-            "there is no leader yet"
-        );
-    }
+/// Returns the address that `node` advertises, with the scheme of `like`.
+fn advertised_endpoint(status: &ClusterStatus, node: u64, like: &Endpoint) -> Option<Endpoint> {
+    let member = status.members.iter().find(|member| member.node == node)?;
+    let scheme = if like.is_https() { "https" } else { "http" };
+    format!("{scheme}://{}", member.address).parse().ok()
 }

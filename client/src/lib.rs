@@ -58,8 +58,8 @@
 //! A [`Snapshot`] serves many reads at one moment. A [`Session`] deletes its keys when their owner is gone, and an
 //! [`Election`] chooses one leader among sessions. A [`StaleReader`] reads from a cluster that has no majority.
 //!
-//! The client caches no values, and renews nothing in the background. Any node of a cluster serves any key:
-//! [`ClientBuilder::spread_requests`] uses all endpoints, and [`ClientBuilder::prefer_leaders`] saves a hop.
+//! The client caches no values, and renews nothing in the background. Any node of a cluster serves any key. A client
+//! with several [endpoints](ClientBuilder::endpoint) finds the leaders among them, which saves a hop.
 //!
 //! # Errors and the outcome of writes
 //!

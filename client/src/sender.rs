@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use tokio::time::{Instant, sleep};
-use trandb_common::{Key, Outcome};
+use trandb_common::{ErrorCode, Key, Outcome};
 
 use crate::{
     Endpoint, Error, RetryPolicy,
@@ -21,7 +21,7 @@ use crate::{
     effect::Effect,
     error::{Kind, is_endpoint_failure},
     failures::Failures,
-    leader_cache::LeaderCache,
+    leader_cache::{ForgetOnCancel, LOOKUP_TIMEOUT, LeaderCache},
     lock_queues::LockQueues,
     pending_acks::PendingAcks,
     request::read_request,
@@ -74,12 +74,14 @@ impl Sender {
         request: Request<Bytes>,
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
-        let deadline = Instant::now() + self.timeout;
-        let leader = key.and_then(|key| self.leader_of(key));
-        self.send_via(leader, effect, request, deadline, read).await
+        let now = Instant::now();
+        let leader = key.and_then(|key| self.leader_of(key.as_str(), now));
+        self.send_via(leader, effect, request, now + self.timeout, read)
+            .await
     }
 
-    /// Like [`send`](Self::send), for a request that concerns the keys with `prefix`.
+    /// Like [`send`](Self::send), for a request that concerns the keys with `prefix`. If one shard has all of these keys,
+    /// it is the shard of the prefix.
     pub(crate) async fn send_for_prefix<A>(
         self: &Arc<Self>,
         prefix: &str,
@@ -87,50 +89,50 @@ impl Sender {
         request: Request<Bytes>,
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
-        let partition = self
-            .fresh_leaders()
-            .and_then(|leaders| leaders.partition_of(prefix));
-        self.send(partition.as_ref(), effect, request, read).await
+        self.send(Key::new(prefix).ok().as_ref(), effect, request, read)
+            .await
     }
 
-    /// Returns the leader of `key`'s shard, if it is known and preferred.
-    fn leader_of(self: &Arc<Self>, key: &Key) -> Option<Arc<Endpoint>> {
-        self.fresh_leaders()?.leader_of(key)
-    }
-
-    /// Returns the leaders, if they are preferred. Starts a refresh in the background when one is due.
-    fn fresh_leaders(self: &Arc<Self>) -> Option<&LeaderCache> {
+    /// Returns the leader of `key`'s shard, if it is known. Starts a lookup in the background when one is due.
+    fn leader_of(self: &Arc<Self>, key: &str, now: Instant) -> Option<Arc<Endpoint>> {
         let leaders = self.leaders.as_ref()?;
-        if leaders.claim_refresh(Instant::now()) {
-            tokio::spawn(Arc::clone(self).refresh_leaders());
+        if leaders.claim_lookup(now) {
+            for index in 0..self.endpoints.len() {
+                tokio::spawn(Arc::clone(self).look_up_shards(index));
+            }
         }
-        Some(leaders)
+        leaders.leader_of(key, self.endpoints.current())
     }
 
-    /// Sends one request. After a failure the next refresh uses the next endpoint.
-    async fn refresh_leaders(self: Arc<Self>) {
+    /// Asks one endpoint which shards it leads. A failure causes no failover: a proxy may refuse only this route.
+    async fn look_up_shards(self: Arc<Self>, index: usize) {
         let (Some(leaders), Ok(request)) = (&self.leaders, read_request(Method::GET, "/cluster"))
         else {
             return;
         };
-        let current = self.endpoints.current();
-        let deadline = Instant::now() + self.standstill.max;
-        let endpoint = self.endpoints.get(current);
-        let response = self.attempt(endpoint, request, Patience::until(deadline));
-        match response
-            .await
-            .and_then(|response| response::parse_cluster(&response))
-        {
-            Ok(overview) => {
-                leaders.set_partitions(&overview.partitions);
-                leaders.update(&overview.report.status);
-            }
-            Err(failure) if is_endpoint_failure(&failure.kind) => {
-                self.endpoints.fail_over(current);
-            }
-            // The endpoint still serves other requests.
-            Err(_) => {}
+        let endpoint = self.endpoints.get(index);
+        let patience = Patience::until(Instant::now() + LOOKUP_TIMEOUT);
+        let response = self.attempt(endpoint, request, patience).await;
+        if let Ok(overview) = response.and_then(|response| response::parse_cluster(&response)) {
+            leaders.update(index, endpoint, &overview);
+        } else {
+            leaders.forget(endpoint);
         }
+    }
+
+    /// Returns whether `failure` suggests that `endpoint` no longer leads. If so, it forgets the endpoint's shards.
+    fn doubt_leader(&self, endpoint: &Endpoint, failure: &Kind) -> bool {
+        match (&self.leaders, failure) {
+            (Some(leaders), _) if is_endpoint_failure(failure) => leaders.avoid(endpoint),
+            // The node may be cut off. But it may also be healthy, and have lost the leader of another shard.
+            (Some(leaders), Kind::Problem(problem, _))
+                if problem.code == ErrorCode::OutcomeUnknown.as_str() =>
+            {
+                leaders.forget(endpoint);
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Like [`send`](Self::send), with a deadline and without a preferred leader.
@@ -156,7 +158,10 @@ impl Sender {
         let mut delays = None;
         let age = request.extensions().get::<WriteAge>();
         let mut endpoint = self.endpoints.pick();
-        let mut untried = self.endpoints.len() - 1;
+        leader.take_if(|leader| **leader == *self.endpoints.get(endpoint));
+        // The first round over the endpoints skips the leader, which has had its attempt.
+        let mut skipped = leader.as_ref().and_then(|it| self.endpoints.index_of(it));
+        let mut untried = self.endpoints.len() - 1 - usize::from(skipped.is_some());
         let mut attempts = 0;
         // The failure of an earlier attempt that left the outcome unknown.
         let mut open = None;
@@ -178,7 +183,10 @@ impl Sender {
                 }
                 read(&response).map_err(|failure| response::blame_cut(failure, &response, at))
             };
-            let mut failure = match response.await.and_then(read) {
+            let guard = ForgetOnCancel(self.leaders.as_ref().zip(leader.as_deref()));
+            let response = response.await;
+            guard.disarm();
+            let mut failure = match response.and_then(read) {
                 Ok(response) => {
                     if leader.is_none() {
                         self.endpoints.record_response(endpoint);
@@ -187,18 +195,21 @@ impl Sender {
                 }
                 Err(failure) => failure,
             };
-            let index = leader.is_none().then_some(endpoint);
+            let index = leader.is_none().then_some(endpoint).or(skipped);
             failures.record(&mut failure.kind, index, self.endpoints.len());
             let is_open = failure.kind.outcome(effect) == Outcome::Unknown;
             if let Some(age) = age.filter(|_| is_open) {
                 age.record_open_attempt(start);
             }
             let elsewhere = is_endpoint_failure(&failure.kind);
-            let from_leader = leader.take_if(|_| elsewhere);
-            if let (Some(leader), Some(leaders)) = (&from_leader, &self.leaders) {
-                leaders.remove(leader);
-            } else if elsewhere {
+            let is_doubted = self.doubt_leader(at, &failure.kind);
+            // Only the first attempt goes to the leader, which may be the only overloaded node.
+            let from_leader = leader.take().filter(|_| is_doubted);
+            if elsewhere && from_leader.is_none() {
                 endpoint = self.endpoints.fail_over(endpoint);
+                if skipped.take_if(|skipped| *skipped == endpoint).is_some() {
+                    endpoint = self.endpoints.fail_over(endpoint);
+                }
             }
             if !failures.may_go_on(effect, &failure.kind) {
                 break failure.kind;

@@ -77,6 +77,7 @@ const RETRY_DELAY_MS = 5000;
         method: "POST",
         path: "/transactions",
         body,
+        key: checks[0].key,
         priority: "low",
         retries,
         read: readNothing

@@ -108,14 +108,16 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response)=>readCommitted(response, operations);
+    const { home: key, targetOf } = operations;
     return {
       method: "POST",
       path: "/transactions",
       body,
+      key,
       signal,
       firstSent,
       read,
-      targetOf: operations.targetOf
+      targetOf
     };
   }
   async #write(operations, ownId, signal) {

@@ -10,7 +10,12 @@ import { now } from "./time.js";
     this.#all = all;
     this.#rotates = rotates;
   }
-  /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */ choose(tried) {
+  /**
+   * Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. It prefers
+   * `leader`. After a failure, a leader must first serve a call in its regular turn.
+   */
+  choose(tried, leader) {
+    if (leader && !this.#avoidedUntil.has(leader)) return leader;
     let fallback;
     for(let step = 0; step < this.#all.length; step++){
       const index = (this.#next + step) % this.#all.length;

@@ -200,6 +200,7 @@ export class Lock {
     const call = {
       method: "POST",
       path: `${keyPath(this.key)}/ttl`,
+      key: this.key,
       headers,
       signal,
       read: readNothing

@@ -139,6 +139,7 @@ export const PAGE_FIELDS = [
     return this.#sender.send({
       method,
       path,
+      key,
       signal,
       read,
       targetOf: ()=>({
@@ -150,8 +151,9 @@ export const PAGE_FIELDS = [
     const { after, reverse, limit, consistent, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
+    const bounds = toRange(range);
     const path = route + toQuery({
-      ...toRange(range),
+      ...bounds,
       after,
       reverse,
       limit,
@@ -166,13 +168,15 @@ export const PAGE_FIELDS = [
       }
       return body;
     };
-    const body = await this.#sender.send({
+    const call = {
       method: "GET",
       path,
+      key: bounds.prefix,
       signal,
       read,
-      targetOf: ()=>toRange(range)
-    });
+      targetOf: ()=>bounds
+    };
+    const body = await this.#sender.send(call);
     if (consistent && body.consistent === false) {
       throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");
     }
@@ -205,6 +209,7 @@ export const PAGE_FIELDS = [
     const entries = await sender.send({
       method: "GET",
       path,
+      key: batch[0],
       signal,
       read
     });

@@ -9,6 +9,8 @@ import { type HttpRequest, type HttpResponse, type Transport } from "./transport
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
     readonly signal?: AbortSignal;
+    /** The key or prefix whose shard's leader gets the first attempt. */
+    readonly key?: string;
     /** Whether an attempt ends after `attemptTimeoutMs` even while bytes arrive. */
     readonly ignoresProgress?: boolean;
     /** The moment of the first copy of a write. It limits the retries. */

@@ -3,9 +3,10 @@
 import { Endpoints } from "./endpoints.js";
 import { TranDBError, UnavailableError } from "./errors.js";
 import { maySucceedLater, summarize } from "./failed_attempts.js";
+import { LeaderCache, LOOKUP_TIMEOUT_MS } from "./leader_cache.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { blameProxy, needsProbe, PROBE } from "./proxy.js";
-import { Failure } from "./response.js";
+import { Failure, readJson } from "./response.js";
 import { Semaphore } from "./semaphore.js";
 import { ageMs, backoffMs, moment, now, onAbort, sleep, startTimer } from "./time.js";
 import { PIECE_BYTES } from "./transport.js";
@@ -19,6 +20,8 @@ const RETRY_AFTER_MS_MAX = 5000;
   transport;
   endpoints;
   #permits;
+  /** `undefined` if calls stay with one endpoint. */ #leaders;
+  #lookups = new AbortController();
   /** The endpoints that have no proxy which decodes paths. */ #probed = new Set();
   #lastResponseAt = -Infinity;
   #calls = 0;
@@ -29,6 +32,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
     this.endpoints = new Endpoints(settings.endpoints, rotates);
+    this.#leaders = rotates && settings.endpoints.length > 1 ? new LeaderCache() : undefined;
   }
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */ send(call) {
     return this.admit(call, async ()=>{
@@ -62,6 +66,7 @@ const RETRY_AFTER_MS_MAX = 5000;
   }
   /** Refuses further calls, and waits for those in progress. */ async drain() {
     this.#isClosed = true;
+    this.#lookups.abort();
     if (this.#calls > 0) await new Promise((resolve)=>this.#onIdle = resolve);
   }
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */ async exchange(call) {
@@ -75,7 +80,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     let isOpen = false;
     let wasSlow = false;
     for(let retry = 0;;){
-      const endpoint = endpoints.choose(tried);
+      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -101,7 +106,11 @@ const RETRY_AFTER_MS_MAX = 5000;
         endpoint,
         failure: outcome
       });
-      if (signal?.aborted) break;
+      if (signal?.aborted) {
+        // A caller's own short timeout would otherwise send every call to a silent leader.
+        this.#leaders?.forget(endpoint);
+        break;
+      }
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
         this.#recordResponse(endpoint);
@@ -109,6 +118,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
@@ -125,6 +135,29 @@ const RETRY_AFTER_MS_MAX = 5000;
       wasSlow,
       wasSent
     };
+  }
+  /** Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due. */ #findLeader(key) {
+    const leaders = this.#leaders;
+    if (!key || !leaders) return undefined;
+    if (leaders.claimLookup() && !this.#isClosed) {
+      for (const endpoint of this.settings.endpoints){
+        // A failure causes no failover: a proxy may refuse only this route.
+        this.#lookUpShards(leaders, endpoint).catch(()=>leaders.forget(endpoint));
+      }
+    }
+    return leaders.leaderOf(key);
+  }
+  /** Asks an endpoint which shards it leads. */ async #lookUpShards(leaders, endpoint) {
+    const read = (response)=>leaders.update(endpoint, readJson(response));
+    const call = {
+      method: "GET",
+      path: "/cluster",
+      priority: "low",
+      signal: this.#lookups.signal,
+      read
+    };
+    const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
+    if (outcome instanceof Failure) throw outcome;
   }
   #recordResponse(endpoint) {
     this.#lastResponseAt = now();

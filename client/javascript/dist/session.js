@@ -32,10 +32,14 @@ _computedKey = Symbol.asyncDispose;
     const limits = this.#lease.renewalOptions(sender.settings);
     const sentAt = moment();
     try {
-      await sender.send({
-        ...limits,
+      const call = {
         method: "POST",
         path: `/sessions/${this.id}/renew`,
+        key: `\0session/${this.id}`
+      };
+      await sender.send({
+        ...limits,
+        ...call,
         signal,
         read: readNothing
       });

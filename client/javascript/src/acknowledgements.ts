@@ -92,6 +92,7 @@ export class Acknowledgements {
         method: "POST",
         path: "/transactions",
         body,
+        key: checks[0].key,
         priority: "low",
         retries,
         read: readNothing,

@@ -127,7 +127,8 @@ export class Committer {
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
-    return { method: "POST", path: "/transactions", body, signal, firstSent, read, targetOf: operations.targetOf };
+    const { home: key, targetOf } = operations;
+    return { method: "POST", path: "/transactions", body, key, signal, firstSent, read, targetOf };
   }
 
   async #write(operations: EncodedOperations, ownId?: string, signal?: AbortSignal): Promise<Committed> {

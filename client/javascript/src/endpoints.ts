@@ -16,8 +16,12 @@ export class Endpoints {
     this.#rotates = rotates;
   }
 
-  /** Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. */
-  choose(tried: readonly string[]): string {
+  /**
+   * Returns the endpoint of an attempt. `tried` has those that have failed this call, and must leave one. It prefers
+   * `leader`. After a failure, a leader must first serve a call in its regular turn.
+   */
+  choose(tried: readonly string[], leader?: string): string {
+    if (leader && !this.#avoidedUntil.has(leader)) return leader;
     let fallback: number | undefined;
     for (let step = 0; step < this.#all.length; step++) {
       const index = (this.#next + step) % this.#all.length;

@@ -192,7 +192,7 @@ export abstract class Reader {
     read: (response: HttpResponse) => T,
   ): Promise<T | null> {
     const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
-    return this.#sender.send({ method, path, signal, read, targetOf: () => ({ key }) }).catch(
+    return this.#sender.send({ method, path, key, signal, read, targetOf: () => ({ key }) }).catch(
       onCode("key_not_found", null),
     );
   }
@@ -207,7 +207,8 @@ export abstract class Reader {
     const { after, reverse, limit, consistent, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
-    const path = route + toQuery({ ...toRange(range), after, reverse, limit, consistent, snapshot: this.#snapshot }) +
+    const bounds = toRange(range);
+    const path = route + toQuery({ ...bounds, after, reverse, limit, consistent, snapshot: this.#snapshot }) +
       delimiters.map((text) => `&delimiter=${encodeURIComponent(text)}`).join("");
     const read = (response: HttpResponse) => {
       const body = readJson<T & { next?: string | null; consistent?: boolean }>(response);
@@ -217,7 +218,8 @@ export abstract class Reader {
       }
       return body;
     };
-    const body = await this.#sender.send({ method: "GET", path, signal, read, targetOf: () => toRange(range) });
+    const call = { method: "GET", path, key: bounds.prefix, signal, read, targetOf: () => bounds };
+    const body = await this.#sender.send(call);
     if (consistent && body.consistent === false) {
       throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");
     }
@@ -250,7 +252,7 @@ export async function readInBatches(
       if (batch.some((key, index) => values[index].key !== key)) throw Failure.invalid("has other keys");
       return values.map(entryOfRow);
     };
-    const entries = await sender.send({ method: "GET", path, signal, read });
+    const entries = await sender.send({ method: "GET", path, key: batch[0], signal, read });
     batch.forEach((key, index) => found.set(key, entries[index]));
   }
   return all.map((key) => found.get(key) ?? null);

@@ -3,9 +3,10 @@
 import { Endpoints } from "./endpoints.ts";
 import { type Problem, TranDBError, UnavailableError } from "./errors.ts";
 import { type FailedAttempt, maySucceedLater, summarize, type Target } from "./failed_attempts.ts";
+import { LeaderCache, LOOKUP_TIMEOUT_MS } from "./leader_cache.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
-import { Failure } from "./response.ts";
+import { Failure, readJson } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, type Moment, moment, now, onAbort, sleep, startTimer } from "./time.ts";
@@ -22,6 +23,8 @@ const BUFFERED_BYTES_PER_MS = 1000;
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
   readonly signal?: AbortSignal;
+  /** The key or prefix whose shard's leader gets the first attempt. */
+  readonly key?: string;
   /** Whether an attempt ends after `attemptTimeoutMs` even while bytes arrive. */
   readonly ignoresProgress?: boolean;
   /** The moment of the first copy of a write. It limits the retries. */
@@ -60,6 +63,9 @@ export class Sender {
   readonly transport: Transport;
   readonly endpoints: Endpoints;
   readonly #permits: Semaphore;
+  /** `undefined` if calls stay with one endpoint. */
+  readonly #leaders: LeaderCache | undefined;
+  readonly #lookups = new AbortController();
   /** The endpoints that have no proxy which decodes paths. */
   readonly #probed = new Set<string>();
   #lastResponseAt = -Infinity;
@@ -72,6 +78,7 @@ export class Sender {
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
     this.endpoints = new Endpoints(settings.endpoints, rotates);
+    this.#leaders = rotates && settings.endpoints.length > 1 ? new LeaderCache() : undefined;
   }
 
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */
@@ -111,6 +118,7 @@ export class Sender {
   /** Refuses further calls, and waits for those in progress. */
   async drain(): Promise<void> {
     this.#isClosed = true;
+    this.#lookups.abort();
     if (this.#calls > 0) await new Promise<void>((resolve) => this.#onIdle = resolve);
   }
 
@@ -126,7 +134,7 @@ export class Sender {
     let isOpen = false;
     let wasSlow = false;
     for (let retry = 0;;) {
-      const endpoint = endpoints.choose(tried);
+      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -144,7 +152,11 @@ export class Sender {
       const { blamesEndpoint, details: { isTransient, problem, retryAfterMs = 0 } } = outcome;
       isOpen ||= outcome.details.isOpen;
       failed.push({ endpoint, failure: outcome });
-      if (signal?.aborted) break;
+      if (signal?.aborted) {
+        // A caller's own short timeout would otherwise send every call to a silent leader.
+        this.#leaders?.forget(endpoint);
+        break;
+      }
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
         this.#recordResponse(endpoint);
@@ -152,6 +164,7 @@ export class Sender {
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
@@ -164,6 +177,27 @@ export class Sender {
     }
     const wasSent = failed.some(({ failure }) => !failure.details.isUnsent);
     return { ...summarize(failed, call.targetOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
+  }
+
+  /** Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due. */
+  #findLeader(key: string | undefined): string | undefined {
+    const leaders = this.#leaders;
+    if (!key || !leaders) return undefined;
+    if (leaders.claimLookup() && !this.#isClosed) {
+      for (const endpoint of this.settings.endpoints) {
+        // A failure causes no failover: a proxy may refuse only this route.
+        this.#lookUpShards(leaders, endpoint).catch(() => leaders.forget(endpoint));
+      }
+    }
+    return leaders.leaderOf(key);
+  }
+
+  /** Asks an endpoint which shards it leads. */
+  async #lookUpShards(leaders: LeaderCache, endpoint: string): Promise<void> {
+    const read = (response: HttpResponse) => leaders.update(endpoint, readJson(response));
+    const call = { method: "GET", path: "/cluster", priority: "low", signal: this.#lookups.signal, read } as const;
+    const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
+    if (outcome instanceof Failure) throw outcome;
   }
 
   #recordResponse(endpoint: string): void {

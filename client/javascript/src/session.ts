@@ -54,7 +54,8 @@ export class Session {
     const limits = this.#lease.renewalOptions(sender.settings);
     const sentAt = moment();
     try {
-      await sender.send({ ...limits, method: "POST", path: `/sessions/${this.id}/renew`, signal, read: readNothing });
+      const call = { method: "POST", path: `/sessions/${this.id}/renew`, key: `\0session/${this.id}` };
+      await sender.send({ ...limits, ...call, signal, read: readNothing });
     } catch (error) {
       if (!(error instanceof TranDBError && error.reason === "session_ended")) throw error;
       this.#lease.end("has ended");

@@ -282,7 +282,10 @@ impl Client {
         // longer key with that prefix.
         let key = Key::new(&format!("{written}\0")).unwrap_or(written);
         let operations = TransactionOps {
-            checks: vec![Check { key, version: None }],
+            checks: vec![Check {
+                key: key.clone(),
+                version: None,
+            }],
             ..TransactionOps::default()
         };
         let mut request =
@@ -290,7 +293,7 @@ impl Client {
         request.acknowledged = batch.into_iter().collect();
         let request = post_request(&request, Effect::Read)?;
         match self
-            .send(None, Effect::Read, request, response::parse_commit)
+            .send(Some(&key), Effect::Read, request, response::parse_commit)
             .await
         {
             Err(error) if !error.is_conflict() => Err(error),
@@ -369,14 +372,8 @@ impl Client {
         let request = post_request(&request, Effect::Read)?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
-        let sent = if let Some(first) = predicates.range_reads.first() {
-            self.sender
-                .send_for_prefix(&first.range.prefix, Effect::Read, request, read)
-                .await
-        } else {
-            self.send(operations.reads.first(), Effect::Read, request, read)
-                .await
-        };
+        let home = predicates.home(operations);
+        let sent = self.send(Some(&home), Effect::Read, request, read).await;
         sent.map_err(|error| name_subject(error, operations, predicates))
     }
 

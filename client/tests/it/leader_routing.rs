@@ -1,34 +1,33 @@
 //! Routing of requests to the leaders of their shards.
 
-use std::{num::NonZeroU16, time::Duration};
+use std::{convert::identity, iter::repeat_with, num::NonZeroU16, time::Duration};
 
-use serde_json::json;
-use tokio::{task::yield_now, time::advance};
-use trandb_client::{Client, Key, KeyRange, Outcome};
-use trandb_common::ErrorCode;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+use trandb_client::{Client, ClientBuilder, Key, Outcome, RetryPolicy};
+use trandb_common::{ErrorCode, Partitioning};
 
 use crate::scripted::{Script, Step, found, problem, respond, written};
 
-/// Two shards: the node at `b` leads the first, the node at `c` the second.
-fn two_leaders() -> Step {
-    let member = |node: u64, address: &str| {
+/// The report of `node` in `cluster`. The nodes 1 to 3 advertise the addresses `x`, `y` and `z`.
+fn report(cluster: &str, node: u64, leaders: &[u64]) -> Step {
+    let members = [(1, "x"), (2, "y"), (3, "z")].map(|(node, address)| {
         json!({"name": address, "node": node, "address": address, "peer_address": "", "zone": "",
             "state": "up", "leads": 1})
-    };
-    let group = |shard: u16, leader: u64| {
+    });
+    let group = |shard: Option<usize>, leader: u64| {
         json!({"shard": shard, "epoch": 0, "role": "follower", "term": 1, "leader": leader,
-            "voters": [1, 2], "changing": false, "lag": 0, "lagging": {}, "ready": true})
+            "voters": [1, 2, 3], "changing": false, "lag": 0, "lagging": {}, "ready": true})
     };
-    let status = json!({"clustered": true, "ready": true, "cluster": "x", "node": 1,
-        "map_version": 1, "partitions": ["t/*/"], "members": [member(1, "b"), member(2, "c")],
-        "groups": [group(0, 1), group(1, 2)]});
+    let mut groups = vec![group(None, 1)];
+    groups.extend((0..leaders.len()).map(|shard| group(Some(shard), leaders[shard])));
+    let status = json!({"clustered": true, "ready": true, "cluster": cluster, "node": node,
+        "map_version": 1, "partitions": ["t/*/"], "members": members, "groups": groups});
     respond(200, &["content-type: application/json"], status.to_string())
 }
 
-fn no_cluster() -> Step {
-    let status = json!({"clustered": false, "ready": true, "cluster": null, "node": null,
-        "map_version": 0, "members": [], "groups": []});
-    respond(200, &["content-type: application/json"], status.to_string())
+fn reports(leaders: &[u64]) -> [Step; 3] {
+    [1, 2, 3].map(|node| report("main", node, leaders))
 }
 
 fn key_of(shard: u16) -> Key {
@@ -39,135 +38,203 @@ fn key_of(shard: u16) -> Key {
         .expect("there are many")
 }
 
-/// Returns a client that has fetched `told` from `a`. The following requests get `steps`.
-async fn client(told: Step, steps: impl IntoIterator<Item = Step>) -> (Script, Client) {
-    let script = Script::new([found(), told].into_iter().chain(steps));
-    let client = script.configure(|builder| builder.endpoint("http://a").prefer_leaders());
-    client.get("k").await.expect("at a, since nothing is known");
-    yield_now().await;
-    assert_eq!(script.sent()[1].request.uri(), "/cluster");
-    (script, client)
+/// A client and its script.
+struct Fixture {
+    script: Script,
+    client: Client,
 }
 
+impl Fixture {
+    fn new(endpoints: &[&str], settings: fn(ClientBuilder) -> ClientBuilder) -> Self {
+        let script = Script::new([]);
+        let client = script.configure(|builder| {
+            let endpoints = endpoints.iter();
+            endpoints.fold(settings(builder), ClientBuilder::endpoint)
+        });
+        Self { script, client }
+    }
+
+    /// Returns a client of `a`, `b` and `c` without retries, after its first lookup.
+    async fn after_lookup(reports: [Step; 3]) -> Self {
+        let fixture = Self::new(&ABC, |builder| builder.retries(RetryPolicy::none()));
+        assert_eq!(fixture.read(8, reports.into()).await, "aaaaaaaaabc");
+        fixture
+    }
+
+    /// Reads a key of shard 0 `count` times, and lets a lookup get `reports`. Returns the endpoints of all requests.
+    async fn read(&self, count: usize, reports: Vec<Step>) -> String {
+        let before = self.script.sent().len();
+        self.script
+            .extend(repeat_with(found).take(count).chain(reports));
+        for _ in 0..count {
+            self.client.get(key_of(0)).await.expect("a value");
+        }
+        sleep(Duration::from_millis(1)).await;
+        self.script.order().split_off(before)
+    }
+
+    /// Sends a write with an id to `shard`, and returns the endpoints of its attempts.
+    async fn write(&self, shard: u16, steps: Vec<Step>) -> String {
+        let before = self.script.sent().len();
+        self.script.extend(steps);
+        let _ = self.client.put(key_of(shard), "v").idempotent().await;
+        self.script.order().split_off(before)
+    }
+}
+
+const ABC: [&str; 3] = ["http://a", "http://b", "http://c"];
+
 #[tokio::test(start_paused = true)]
-async fn key_requests_go_to_shard_leader() {
-    let page = respond(
-        200,
-        &["content-type: application/json"],
-        r#"{"keys":[],"next":null}"#,
-    );
-    let (script, client) = client(two_leaders(), [found(), found(), written(), page]).await;
-    client.get(key_of(0)).await.expect("at b");
-    client.get(key_of(1)).await.expect("at c");
-    client.put(key_of(0), "v").await.expect("at b");
-    client.list("").await.expect("at a: it concerns all shards");
-    assert_eq!(script.order(), "aabcba");
+async fn requests_go_to_the_endpoint_that_leads_their_shard() {
+    let it = Fixture::after_lookup(reports(&[2, 3])).await;
+    assert_eq!(it.read(1, vec![]).await, "b");
+    assert_eq!(it.write(1, vec![written()]).await, "c");
+    it.script.extend([found()]);
+    it.client.stale().get(key_of(0)).await.expect("a value");
+    assert!(it.script.order().ends_with('a'), "a stale read stays near");
 }
 
 #[tokio::test(start_paused = true)]
 async fn requests_of_a_partition_go_to_its_leader() {
-    let page = respond(
-        200,
-        &["content-type: application/json"],
-        r#"{"keys":[],"next":null}"#,
-    );
-    let rest = [page, problem(ErrorCode::MalformedBody)];
-    let (script, client) = client(two_leaders(), (0..8).map(|_| found()).chain(rest)).await;
+    let Fixture { script, client } = Fixture::after_lookup(reports(&[2, 3])).await;
+    script.extend(repeat_with(found).take(8));
     for number in 0..8 {
         client.get(format!("t/7/{number}")).await.expect("a value");
     }
-    client.list("t/7/orders/").await.expect("a page");
-    client
-        .begin()
-        .get_range(KeyRange::prefix("t/7/"))
-        .await
-        .expect_err("refused by the script");
-    let shard = Key::new("t/7/")
-        .expect("legal")
-        .shard(NonZeroU16::new(2).expect("not 0"));
+    script.extend([problem(ErrorCode::InvalidQuery)]);
+    client.list("t/7/orders/").await.expect_err("scripted");
+    let shard = Partitioning::NONE.shard(b"t/7/", NonZeroU16::new(2).expect("not 0"));
     assert_eq!(
-        script.order()[2..],
-        ["b", "c"][usize::from(shard)].repeat(10)
+        script.order()[11..],
+        ["b", "c"][usize::from(shard)].repeat(9)
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn single_server_receives_every_request() {
-    let (script, client) = client(no_cluster(), [found(), found()]).await;
-    client.get(key_of(0)).await.expect("at a");
-    client.get(key_of(1)).await.expect("at a");
-    assert_eq!(script.order(), "aaaa");
+async fn only_a_leader_that_reports_itself_in_the_current_cluster_is_used() {
+    for of_leader in [
+        Step::NoResponse,
+        respond(403, &[], ""),
+        report("main", 3, &[2]),
+        report("standby", 2, &[2]),
+    ] {
+        let [a, _, c] = reports(&[2]);
+        let it = Fixture::after_lookup([a, of_leader, c]).await;
+        assert_eq!(it.read(1, vec![]).await, "a");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn failed_leader_is_bypassed_and_looked_up() {
-    for gone in [
+async fn some_clients_need_no_lookup() {
+    for it in [
+        Fixture::new(&["http://a"], identity),
+        Fixture::new(&ABC, ClientBuilder::ignore_leaders),
+        Fixture::new(&ABC, ClientBuilder::spread_requests),
+    ] {
+        assert_eq!(it.read(20, vec![]).await.len(), 20);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_lookup_follows_a_new_leader() {
+    let it = Fixture::after_lookup(reports(&[3])).await;
+    assert_eq!(it.read(20, vec![]).await, "c".repeat(20));
+    sleep(Duration::from_secs(5)).await;
+    let [a, b, _] = reports(&[2]);
+    assert_eq!(it.read(1, vec![a, b, report("main", 3, &[])]).await, "cabc");
+    assert_eq!(it.read(1, vec![]).await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_leader_is_avoided_although_it_reports_its_shards() {
+    for failure in [
         Step::NotSent,
+        Step::NoResponse,
         problem(ErrorCode::NotReady),
         problem(ErrorCode::ShardUnavailable),
     ] {
-        let rest = [
-            gone,
-            written(),
-            written(),
-            found(),
-            written(),
-            two_leaders(),
-            written(),
-        ];
-        let (script, client) = client(two_leaders(), rest).await;
-        client.put(key_of(0), "v").await.expect("at a instead of b");
-        assert_eq!(
-            (script.order().as_str(), script.waits()[2]),
-            ("aaba", Duration::ZERO)
-        );
-        client.put(key_of(0), "v").await.expect("at a");
-        client
-            .get(key_of(1))
-            .await
-            .expect("at c, which is not forgotten");
-        assert_eq!(script.order(), "aabaac");
-        advance(Duration::from_secs(1)).await;
-        client.put(key_of(0), "v").await.expect("at a");
-        yield_now().await;
-        client.put(key_of(0), "v").await.expect("at b again");
-        assert_eq!(script.order(), "aabaacaab");
+        let it = Fixture::after_lookup(reports(&[2, 3])).await;
+        assert_eq!(it.write(0, vec![failure, written()]).await, "ba");
+        assert_eq!(it.write(1, vec![written()]).await, "c");
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(it.read(8, reports(&[2, 3]).into()).await, "aaaaaaaaabc");
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(it.read(8, reports(&[2, 3]).into()).await, "aaaaaaaaabc");
+        assert_eq!(it.read(1, vec![]).await, "b");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_without_an_outcome_is_forgotten() {
+    let it = Fixture::after_lookup(reports(&[2])).await;
+    let steps = vec![problem(ErrorCode::OutcomeUnknown), written()];
+    assert_eq!(it.write(0, steps).await, "ba");
+    assert_eq!(it.read(1, vec![]).await, "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_of_a_cancelled_call_is_forgotten() {
+    let it = Fixture::after_lookup(reports(&[2])).await;
+    let write = it.write(0, vec![Step::NoResponse]);
+    timeout(Duration::from_secs(1), write)
+        .await
+        .expect_err("silent");
+    assert_eq!(it.read(1, vec![]).await, "a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn overloaded_leader_gets_only_first_attempts() {
+    let it = Fixture::new(&ABC, identity);
+    it.read(8, reports(&[2]).into()).await;
+    let steps = vec![problem(ErrorCode::Overloaded), written()];
+    assert_eq!(it.write(0, steps).await, "ba");
+    assert_eq!(it.read(1, vec![]).await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn failover_tries_each_endpoint_once() {
+    for (leader, order) in [(1, "abc"), (2, "bac"), (3, "cab")] {
+        let it = Fixture::after_lookup(reports(&[leader])).await;
+        let steps = vec![Step::NotSent, Step::NotSent, Step::NotSent];
+        assert_eq!(it.write(0, steps).await, order);
+        assert_eq!(it.script.waits()[11..], [Duration::ZERO; 2]);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn unanswered_leader_write_is_not_retried() {
-    let (script, client) = client(two_leaders(), [Step::MaybeSent]).await;
-    let error = client.put(key_of(0), "v").await.expect_err("no answer");
-    assert_eq!(error.outcome(), Outcome::Unknown);
-    assert_eq!(script.order(), "aab");
-}
-
-#[tokio::test(start_paused = true)]
-async fn leaders_are_refreshed_periodically() {
-    let (script, client) = client(two_leaders(), [found(), found(), no_cluster(), found()]).await;
-    client.get(key_of(0)).await.expect("at b");
-    advance(Duration::from_secs(6)).await;
-    client.get(key_of(0)).await.expect("at b still");
-    yield_now().await;
-    client
-        .get(key_of(0))
-        .await
-        .expect("at a: the cluster is gone");
-    assert_eq!(script.order(), "aabbaa");
-    assert_eq!(script.steps_left(), 0);
+    for failure in [Step::MaybeSent, problem(ErrorCode::OutcomeUnknown)] {
+        let Fixture { script, client } = Fixture::after_lookup(reports(&[2])).await;
+        script.extend([failure]);
+        let error = client.put("k", "v").await.expect_err("no answer");
+        assert_eq!(error.outcome(), Outcome::Unknown);
+        assert_eq!(&script.order()[11..], "b");
+    }
 }
 
 /// `/cluster` names addresses without a scheme. A token must not travel to a leader in plain text.
 #[tokio::test(start_paused = true)]
 async fn leader_is_reached_with_the_scheme_of_the_endpoint() {
     for scheme in ["http", "https"] {
-        let script = Script::new([found(), two_leaders(), found()]);
-        let endpoint = format!("{scheme}://a");
-        let client = script.configure(|builder| builder.endpoint(&endpoint).prefer_leaders());
-        client.get("k").await.expect("at a, since nothing is known");
-        yield_now().await;
-        client.get(key_of(0)).await.expect("at b");
-        assert_eq!(script.sent()[2].endpoint, format!("{scheme}://b"));
+        let it = Fixture::new(&[&format!("{scheme}://a")], ClientBuilder::prefer_leaders);
+        it.read(8, vec![report("main", 1, &[2])]).await;
+        assert_eq!(it.write(0, vec![Step::NotSent, written()]).await, "ya");
+        assert_eq!(it.script.sent()[9].endpoint, format!("{scheme}://y"));
+    }
+}
+
+/// The other clients have their own code for the hash and the patterns.
+#[test]
+fn shared_cases_have_the_shards_of_the_server() {
+    let cases: Value = serde_json::from_str(include_str!("../../cases/shards.json")).expect("JSON");
+    for case in cases.as_array().expect("a list") {
+        let patterns = case["partitions"].as_array().expect("a list").iter();
+        let partitioning = Partitioning::new(patterns.filter_map(Value::as_str)).expect("legal");
+        let key = case["key"].as_str().expect("a key");
+        assert_eq!(
+            case["shard"],
+            partitioning.shard(key.as_bytes(), NonZeroU16::MAX),
+            "{key}"
+        );
     }
 }

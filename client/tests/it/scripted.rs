@@ -60,6 +60,10 @@ impl Script {
         }))
     }
 
+    pub(crate) fn extend(&self, steps: impl IntoIterator<Item = Step>) {
+        self.0.steps.lock().expect("lock").extend(steps);
+    }
+
     pub(crate) fn client(&self) -> Client {
         self.configure(|builder| builder.endpoint("http://a"))
     }

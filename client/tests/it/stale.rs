@@ -100,15 +100,6 @@ async fn refusal_has_its_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaders_are_not_looked_up() {
-    let script = Script::new([aged("1", found())]);
-    let client = script.configure(|builder| builder.endpoint("http://a").prefer_leaders());
-    client.stale().get("k").await.expect("read");
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(targets(&script), ["/keys/k?stale=true"]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn many_keys_have_the_largest_age() {
     // Seven of these keys fit into a request.
     let keys: Vec<_> = (0..8).map(|number| format!("{number:01000}")).collect();

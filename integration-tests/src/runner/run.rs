@@ -291,8 +291,8 @@ fn build_client<D: Backend>(
         .iter()
         .fold(Client::builder(), trandb_client::ClientBuilder::endpoint);
     // Every other client of a cluster sends its requests to the leaders.
-    if endpoints.len() > 1 && number % 2 == 1 {
-        builder = builder.prefer_leaders();
+    if number.is_multiple_of(2) {
+        builder = builder.ignore_leaders();
     }
     builder
         .transport(transport)

@@ -125,5 +125,5 @@ def _request(batch: list[_Answered], deadline: float) -> Request:
         "receipts": [write.receipt for write in batch if write.receipt],
         "acknowledged": [{"id": str(write.id), "key": write.home} for write in batch if not write.receipt],
     }
-    request = post_json("/transactions", {name: rows for name, rows in body.items() if rows})
+    request = post_json("/transactions", {name: rows for name, rows in body.items() if rows}, key)
     return replace(request, is_urgent=True, is_auxiliary=True, deadline=deadline)

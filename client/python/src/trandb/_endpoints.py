@@ -102,7 +102,10 @@ class Balancer:
         order = self._endpoints[turn:] + self._endpoints[:turn]
         return min(order, key=lambda endpoint: (endpoint in tried, self._time_to_avoid(endpoint)))
 
-    def pick(self, tried: Container[Endpoint]) -> Endpoint:
+    def pick(self, tried: Container[Endpoint], leader: Endpoint | None = None) -> Endpoint:
+        """Prefers `leader`. After a failure, a leader must first serve a call in its regular turn."""
+        if leader and leader not in self._outages:
+            return leader
         endpoint = self.peek(tried)
         self._turn = (self._endpoints.index(endpoint) + self._step) % len(self._endpoints)
         # Only one request finds out whether the endpoint is back.

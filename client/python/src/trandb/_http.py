@@ -50,6 +50,8 @@ class Request:
     body: bytes = b""
     headers: Mapping[str, str] = field(default_factory=dict)
     effect: Effect = Effect.READ
+    key: str = ""
+    """The key or prefix whose shard's leader should get the request."""
     is_urgent: bool = False
     """Whether it is sent at once, even if the client is closed or all connections are in use."""
     is_auxiliary: bool = False
@@ -267,5 +269,5 @@ def with_query(path: str, parameters: Iterable[tuple[str, object]]) -> str:
     return f"{path}?{query}" if query else path
 
 
-def post_json(target: str, body: Json) -> Request:
-    return Request("POST", target, to_json(body), JSON_HEADERS)
+def post_json(target: str, body: Json, key: str = "") -> Request:
+    return Request("POST", target, to_json(body), JSON_HEADERS, key=key)

@@ -160,12 +160,13 @@ class AsyncReader:
         if self._snapshot or self._IS_STALE:
             for batch in _batches(distinct):
                 found |= await self._read_rows(
-                    self._request("/values", [("key", key) for key in batch]), "values", batch
+                    self._request("/values", [("key", key) for key in batch], batch[0]), "values", batch
                 )
         elif len(distinct) == 1:
             found[distinct[0]] = await self.get(distinct[0])
         elif distinct:
-            found = await self._read_rows(post_json("/transactions", to_body((), distinct, ())), "reads", distinct)
+            request = post_json("/transactions", to_body((), distinct, ()), distinct[0])
+            found = await self._read_rows(request, "reads", distinct)
         return [found[key] for key in wanted]
 
     async def _read_rows(self, request: Request, name: str, keys: list[str]) -> dict[str, Entry | None]:
@@ -240,7 +241,7 @@ class AsyncReader:
         bounds = {"prefix": check_prefix(prefix), "after": None if after is None else check_key(after)}
         options = {"limit": limit, "reverse": reverse, "consistent": consistent}
         request = self._request(
-            "/keys", [*bounds.items(), *options.items(), *(("delimiter", text) for text in delimiters)]
+            "/keys", [*bounds.items(), *options.items(), *(("delimiter", text) for text in delimiters)], prefix
         )
         return await self._send(request, lambda response: parse_folder_page(_range_body(response, prefix)))
 
@@ -259,17 +260,17 @@ class AsyncReader:
 
     def _key_request(self, method: str, key: str, needs_exact_path: bool) -> Request:
         query = f"?snapshot={self._snapshot}" if self._snapshot else ""
-        return Request(method, key_path(key) + query, needs_exact_path=needs_exact_path)
+        return Request(method, key_path(key) + query, key=key, needs_exact_path=needs_exact_path)
 
-    def _request(self, path: str, parameters: Iterable[tuple[str, object]]) -> Request:
-        return Request("GET", with_query(path, [*parameters, ("snapshot", self._snapshot)]))
+    def _request(self, path: str, parameters: Iterable[tuple[str, object]], key: str) -> Request:
+        return Request("GET", with_query(path, [*parameters, ("snapshot", self._snapshot)]), key=key)
 
     def _range_request(self, path: str, keys: Range | str, **options: int) -> Request:
         fields = to_fields(to_range(keys))
         # Without a prefix a range has that of its snapshot.
         if self._snapshot and not fields["prefix"] and path != "/values":
             del fields["prefix"]
-        return self._request(path, [*fields.items(), *options.items()])
+        return self._request(path, [*fields.items(), *options.items()], fields.get("prefix", ""))
 
 
 def check_keys(keys: Iterable[str]) -> list[str]:

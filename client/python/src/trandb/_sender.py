@@ -5,6 +5,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Protocol, TypeVar
 from uuid import UUID, uuid4
 from weakref import WeakValueDictionary
@@ -14,13 +15,14 @@ from ._attempts import COPY_AGE_MAX, RETRY_AGE_MAX, Attempts
 from ._clock import Deadline, now
 from ._endpoints import Balancer, Endpoint
 from ._http import Effect, Failure, Request, Response, interpret
+from ._leader_cache import LOOKUP_TIMEOUT, LeaderCache
 from ._lock_pauses import LockPauses
 from ._proxies import SlashGuard
 from ._results import Outcome, parse_outcome
 from ._runtime import Runtime
 from ._settings import Settings
 from ._sharing import Slots, WeakGroup
-from .errors import ClosedError, UnavailableError
+from .errors import ClosedError, Error, UnavailableError
 
 T = TypeVar("T")
 
@@ -30,6 +32,7 @@ _CLOSE_SECONDS = 10.0
 _UNSETTLED_MAX = 1024
 # Many endpoints must not make the share of each too short for a distant node.
 _CONNECT_SHARE_MIN = 0.5
+_LOOKUP = Request("GET", "/cluster", is_auxiliary=True)
 
 
 class _Dependent(Protocol):
@@ -59,6 +62,7 @@ class Sender:
         self.balancer = Balancer(settings.endpoints)
         self._stale_balancer = Balancer(settings.endpoints, rotates=False)
         """A node without a majority serves stale reads, while other calls avoid it."""
+        self._leaders = LeaderCache()
         self.is_closed = False
         self._slash_guard = SlashGuard()
         self._unsettled: OrderedDict[UUID, Attempts] = OrderedDict()
@@ -205,8 +209,9 @@ class Sender:
 
         balancer = self._stale_balancer if request.is_stale else self.balancer
         connections = state.stale_connections if request.is_stale else state.connections
+        key = "" if request.is_stale else request.key
         if request.is_urgent:
-            return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience)
+            return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience, key)
         self.check_open()
         ticket = object()
         try:
@@ -215,7 +220,7 @@ class Sender:
                 if not await connections.take(ticket, 0.8 * timeout):
                     message = f"all {self.settings.max_connections} connections of the client stayed in use"
                     raise Failure(message, is_open=False, is_transient=True)
-                return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience)
+                return await self._retry(attempt, balancer, request.effect, attempts, deadline, patience, key)
             finally:
                 connections.leave(ticket)
         except BaseException:
@@ -231,10 +236,11 @@ class Sender:
         attempts: Attempts,
         deadline: float,
         patience: float,
+        key: str = "",
     ) -> T:
         """Tries each endpoint once without a delay, and then retries after delays. Raises the last failure.
 
-        An attempt ends when it has stood still for `patience` seconds.
+        The first attempt goes to the leader of `key`. An attempt ends when it has stood still for `patience` seconds.
         """
         settings = self.settings
         delays = settings.retries.delays()
@@ -242,7 +248,8 @@ class Sender:
         unfit: set[Endpoint] = set()
         last: Failure | None = None
         while (sent_at := now()) < (deadline := attempts.limit(deadline)):
-            endpoint, token = balancer.pick(failed), settings.token.text
+            leader = None if last else self._find_leader(key)
+            endpoint, token = balancer.pick(failed, leader), settings.token.text
             attempts.count += 1
             # Dead endpoints leave time for those that the call has yet to try.
             remaining, untried = deadline - sent_at, len(settings.endpoints) - len(failed)
@@ -257,6 +264,8 @@ class Sender:
                 last = failure
             except BaseException:
                 attempts.note_failure(Failure("the call was interrupted", is_open=True, is_transient=True), sent_at)
+                # A caller's own short timeout would otherwise send every call to a silent leader.
+                self._leaders.forget(endpoint)
                 raise
             else:
                 balancer.note_response(endpoint)
@@ -269,6 +278,7 @@ class Sender:
                 balancer.note_failure(endpoint)
             if last.fails_over:
                 failed.add(endpoint)
+                self._leaders.forget(endpoint)
             if last.problem.get("status") in (401, 403) and not last.is_open and settings.token.renew(token):
                 continue
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):
@@ -279,6 +289,24 @@ class Sender:
                     break
                 await self.runtime.sleep(delay + last.retry_after)
         raise last or Failure("no time was left for an attempt", is_open=False, is_transient=True)
+
+    def _find_leader(self, key: str) -> Endpoint | None:
+        """Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due."""
+        if not key or len(self.settings.endpoints) == 1:
+            return None
+        if self._leaders.claim_lookup() and not self.is_closed:
+            for endpoint in self.settings.endpoints:
+                self.runtime.spawn(partial(self._look_up_shards, endpoint))
+        return self._leaders.leader_of(key)
+
+    async def _look_up_shards(self, endpoint: Endpoint) -> None:
+        """Asks an endpoint which shards it leads. A failure causes no failover: a proxy may refuse only this route."""
+        deadline = Deadline(LOOKUP_TIMEOUT, now() + LOOKUP_TIMEOUT, self.settings.connect_timeout)
+        try:
+            response = await self.runtime.network.exchange(endpoint, _LOOKUP, deadline)
+            interpret(lambda: self._leaders.update(endpoint, response.json()))
+        except (Failure, Error):
+            self._leaders.forget(endpoint)
 
     async def _acknowledge(self, request: Request) -> None:
         await self.send(request, lambda response: response.expect(200))

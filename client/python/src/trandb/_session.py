@@ -63,7 +63,7 @@ class AsyncSession(AsyncHolding):
             self._lease.extend(response.sent_at)
 
         self._sender.check_open()
-        request = Request("POST", f"/sessions/{self.id}/renew", headers=JSON_HEADERS)
+        request = Request("POST", f"/sessions/{self.id}/renew", headers=JSON_HEADERS, key=f"\0session/{self.id}")
         try:
             await self._sender.send(self._lease.renewal(request), parse)
         except SessionEndedError:

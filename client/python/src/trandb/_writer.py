@@ -264,7 +264,7 @@ class AsyncWriter(AsyncReader):
         settings = self._sender.settings
         # The server gives up before the attempt does, so that its response arrives.
         timeout_ms = min(max(1, round(900 * settings.attempt_timeout)), _TIMEOUT_MS_MAX)
-        request = post_json("/transactions", body | {"timeout_ms": timeout_ms})
+        request = post_json("/transactions", body | {"timeout_ms": timeout_ms}, home_key(body))
         if id is None and not (body["writes"] and settings.write_ids):
             used = None
         else:
@@ -276,9 +276,9 @@ class AsyncWriter(AsyncReader):
         if used:
             has_session = any("session" in row for row in body["writes"])
             with _lost_refusals(may_conflict=bool(id or body["checks"] or has_session)):
-                return await self._sender.write_as(request, parse, used, home_key(body) if id is None else None)
+                return await self._sender.write_as(request, parse, used, request.key if id is None else None)
         if body["writes"]:
-            return await self._sender.write(request, parse, home_key(body), None)
+            return await self._sender.write(request, parse, request.key, None)
         return await self._sender.send(request, parse)
 
     async def outcome(self, id: UUID | str) -> Outcome | None:
@@ -334,7 +334,8 @@ def key_request(write: Write, if_version: str | Unset = UNSET, if_absent: bool =
     given = {name: value for name, value in headers.items() if value}
     key = str(write._target)
     query = "?keep_ttl=true" if write._keeps_ttl else ""
-    return Request(method, key_path(key) + action + query, body, given, needs_exact_path=could_be_misrouted(key))
+    target = key_path(key) + action + query
+    return Request(method, target, body, given, key=key, needs_exact_path=could_be_misrouted(key))
 
 
 def parse_put(response: Response) -> str:

@@ -1,0 +1,22 @@
+// Generated from ../src by `just _javascript-client`. Do not edit.
+/** Shorter than the interval, so that lookups do not overlap. */
+export declare const LOOKUP_TIMEOUT_MS = 2000;
+/** The response to `GET /cluster`. */
+export interface Report {
+    readonly node: number | null;
+    readonly groups: readonly {
+        readonly shard: number | null;
+        readonly leader: number | null;
+    }[];
+    readonly partitions?: readonly string[];
+}
+/** The leaders of a cluster, as far as the client knows them. */
+export declare class LeaderCache {
+    #private;
+    leaderOf(key: string): string | undefined;
+    /** Counts a call, and returns whether its caller must start a lookup. */
+    claimLookup(): boolean;
+    forget(endpoint: string): void;
+    /** Replaces the earlier report of `endpoint`. */
+    update(endpoint: string, { node, groups, partitions }: Report): void;
+}

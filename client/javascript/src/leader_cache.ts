@@ -1,0 +1,57 @@
+// A cache of the shards' leaders, which saves a hop between nodes.
+//
+// In a *lookup*, each endpoint reports the shards that it leads itself. So a leader in the cache has responded to this
+// client, whatever address it advertises. An outdated entry is harmless, because any node serves any key.
+
+import { Sharding } from "./sharding.ts";
+import { now } from "./time.ts";
+
+/** A client with fewer calls would gain less than a lookup costs. */
+const LOOKUP_CALLS_MIN = 8;
+const LOOKUP_INTERVAL_MS = 5000;
+/** Shorter than the interval, so that lookups do not overlap. */
+export const LOOKUP_TIMEOUT_MS = 2000;
+
+/** The response to `GET /cluster`. */
+export interface Report {
+  readonly node: number | null;
+  readonly groups: readonly { readonly shard: number | null; readonly leader: number | null }[];
+  readonly partitions?: readonly string[];
+}
+
+/** The leaders of a cluster, as far as the client knows them. */
+export class LeaderCache {
+  readonly #byShard = new Map<number, string>();
+  #sharding = new Sharding(1, []);
+  #callsSinceLookup = 0;
+  #lookedUpAt = -Infinity;
+
+  leaderOf(key: string): string | undefined {
+    const shard = this.#sharding.shardOf(key);
+    return shard === undefined ? undefined : this.#byShard.get(shard);
+  }
+
+  /** Counts a call, and returns whether its caller must start a lookup. */
+  claimLookup(): boolean {
+    if (++this.#callsSinceLookup < LOOKUP_CALLS_MIN || now() < this.#lookedUpAt + LOOKUP_INTERVAL_MS) return false;
+    this.#callsSinceLookup = 0;
+    this.#lookedUpAt = now();
+    return true;
+  }
+
+  forget(endpoint: string): void {
+    for (const [shard, leader] of this.#byShard) {
+      if (leader === endpoint) this.#byShard.delete(shard);
+    }
+  }
+
+  /** Replaces the earlier report of `endpoint`. */
+  update(endpoint: string, { node, groups, partitions = [] }: Report): void {
+    const shards = groups.filter(({ shard }) => shard !== null);
+    const led = shards.filter(({ leader }) => node !== null && leader === node);
+    // A node that is cut off or still joining may have an outdated number of shards.
+    if (led.length > 0) this.#sharding = new Sharding(shards.length, partitions);
+    this.forget(endpoint);
+    for (const { shard } of led) this.#byShard.set(shard!, endpoint);
+  }
+}
