@@ -9,6 +9,7 @@ import argparse
 import asyncio
 import base64
 import itertools
+import random
 import shutil
 import statistics
 import subprocess
@@ -149,7 +150,8 @@ def measure(calls: Calls, round_trip: float, count: int) -> dict[str, float]:
 
     def count_round_trips(name: str, number: int) -> float:
         # The messages that follow the previous call's response must not delay this call.
-        time.sleep(3 * round_trip)
+        # A fixed pause could make the calls coincide with the nodes' periodic work.
+        time.sleep(random.Random(number).uniform(3, 5) * round_trip)
         began_at = time.monotonic()
         calls[name]([f"payer-{number}", f"payee-{number}"])
         return (time.monotonic() - began_at) / round_trip
