@@ -13,7 +13,10 @@ export interface Report {
 /** The leaders of a cluster, as far as the client knows them. */
 export declare class LeaderCache {
     #private;
-    leaderOf(key: string): string | undefined;
+    /** Returns the leader of the key's shard, if it is responsive. That leader then owes an answer. */
+    route(key: string): string | undefined;
+    /** Records the answer to a call with a key. A leader that is cut off still answers other requests. */
+    recordAnswer(endpoint: string): void;
     /** Counts a call, and returns whether its caller must start a lookup. */
     claimLookup(): boolean;
     forget(endpoint: string): void;

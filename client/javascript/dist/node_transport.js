@@ -51,6 +51,7 @@ function createRoute(endpoint, pem) {
       path: base + path,
       headers
     });
+    if (given.isBackground) request.on("socket", (socket)=>socket.unref());
     const response = new Promise((resolve, reject)=>{
       request.on("error", reject).on("response", (message)=>receive(message, given, resolve, reject));
     });

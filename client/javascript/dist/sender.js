@@ -15,6 +15,12 @@ const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
 /** A proxy waits at least this long for a node before it sends the request to another one. */ const PROXY_PATIENCE_MS = 1000;
 /** The speed that is assumed for the buffered part of a request. */ const BUFFERED_BYTES_PER_MS = 1000;
+const LOOKUP = {
+  method: "GET",
+  path: "/cluster",
+  priority: "low",
+  isBackground: true
+};
 /** The endpoints of a client, and its calls in progress. */ export class Sender {
   settings;
   transport;
@@ -92,7 +98,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         return {
           value: outcome.value,
           response: outcome.response,
@@ -106,14 +112,10 @@ const RETRY_AFTER_MS_MAX = 5000;
         endpoint,
         failure: outcome
       });
-      if (signal?.aborted) {
-        // A caller's own short timeout would otherwise send every call to a silent leader.
-        this.#leaders?.forget(endpoint);
-        break;
-      }
+      if (signal?.aborted) break;
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         break;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
@@ -136,7 +138,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       wasSent
     };
   }
-  /** Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due. */ #findLeader(key) {
+  /** Returns the leader of the key's shard, if it is responsive. Starts a background lookup when one is due. */ #findLeader(key) {
     const leaders = this.#leaders;
     if (!key || !leaders) return undefined;
     if (leaders.claimLookup() && !this.#isClosed) {
@@ -145,21 +147,20 @@ const RETRY_AFTER_MS_MAX = 5000;
         this.#lookUpShards(leaders, endpoint).catch(()=>leaders.forget(endpoint));
       }
     }
-    return leaders.leaderOf(key);
+    return leaders.route(key);
   }
   /** Asks an endpoint which shards it leads. */ async #lookUpShards(leaders, endpoint) {
     const read = (response)=>leaders.update(endpoint, readJson(response));
     const call = {
-      method: "GET",
-      path: "/cluster",
-      priority: "low",
+      ...LOOKUP,
       signal: this.#lookups.signal,
       read
     };
     const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
     if (outcome instanceof Failure) throw outcome;
   }
-  #recordResponse(endpoint) {
+  #recordResponse(endpoint, key) {
+    if (key) this.#leaders?.recordAnswer(endpoint);
     this.#lastResponseAt = now();
     this.endpoints.restore(endpoint);
   }
@@ -204,15 +205,15 @@ const RETRY_AFTER_MS_MAX = 5000;
         const limitMs = silenceMs + bufferedMs;
         if (now() >= progressAt + limitMs) return giveUp(`the transfer has stood still for ${Math.round(limitMs)} ms`);
         if (now() >= deadline) return giveUp("the transfer has not ended within the call's timeoutMs");
-        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer);
+        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer, call.isBackground);
       };
-      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer, call.isBackground);
       if (call.signal) detach = onAbort(call.signal, ()=>giveUp("the call was cancelled"));
       interpret(call, pending.response, endpoint).then(end, (error)=>end(Failure.ofNetwork(error, pending.isUnsent?.())));
     });
   }
   #toRequest(call, onProgress) {
-    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { method, path, body, priority, isStreamed, isBackground, headers: given } = call;
     const { authorization } = this.settings.token;
     const headers = given ? {
       ...given
@@ -225,6 +226,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       body,
       priority,
       isStreamed,
+      isBackground,
       headers,
       onProgress
     };

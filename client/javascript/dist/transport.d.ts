@@ -15,6 +15,8 @@ export interface HttpRequest {
     readonly priority?: "high" | "low";
     /** Whether a response with the status 200 has a `stream` in place of its `body`. */
     readonly isStreamed?: boolean;
+    /** Whether the process may exit before the response. Only the transport of Node obeys it. */
+    readonly isBackground?: boolean;
     /** Called when bytes of the response arrive, or the connection has taken a piece of a long body. */
     readonly onProgress?: () => void;
 }

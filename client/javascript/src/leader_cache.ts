@@ -11,6 +11,9 @@ const LOOKUP_CALLS_MIN = 8;
 const LOOKUP_INTERVAL_MS = 5000;
 /** Shorter than the interval, so that lookups do not overlap. */
 export const LOOKUP_TIMEOUT_MS = 2000;
+/** Longer than the interval, so that the lookups of a busy client leave no gap. */
+const ANSWER_AGE_MS_MAX = 6000;
+const SILENCE_MS_MAX = 500;
 
 /** The response to `GET /cluster`. */
 export interface Report {
@@ -22,13 +25,27 @@ export interface Report {
 /** The leaders of a cluster, as far as the client knows them. */
 export class LeaderCache {
   readonly #byShard = new Map<number, string>();
+  readonly #answeredAt = new Map<string, number>();
+  /** The start of the first call that was routed to a leader since its last answer to a call. */
+  readonly #silentSince = new Map<string, number>();
   #sharding = new Sharding(1, []);
   #callsSinceLookup = 0;
   #lookedUpAt = -Infinity;
 
-  leaderOf(key: string): string | undefined {
+  /** Returns the leader of the key's shard, if it is responsive. That leader then owes an answer. */
+  route(key: string): string | undefined {
     const shard = this.#sharding.shardOf(key);
-    return shard === undefined ? undefined : this.#byShard.get(shard);
+    const leader = shard === undefined ? undefined : this.#byShard.get(shard);
+    const time = now();
+    if (!leader || time >= this.#answeredAt.get(leader)! + ANSWER_AGE_MS_MAX) return undefined;
+    if (!this.#silentSince.has(leader)) this.#silentSince.set(leader, time);
+    return time < this.#silentSince.get(leader)! + SILENCE_MS_MAX ? leader : undefined;
+  }
+
+  /** Records the answer to a call with a key. A leader that is cut off still answers other requests. */
+  recordAnswer(endpoint: string): void {
+    this.#answeredAt.set(endpoint, now());
+    this.#silentSince.delete(endpoint);
   }
 
   /** Counts a call, and returns whether its caller must start a lookup. */
@@ -52,6 +69,7 @@ export class LeaderCache {
     // A node that is cut off or still joining may have an outdated number of shards.
     if (led.length > 0) this.#sharding = new Sharding(shards.length, partitions);
     this.forget(endpoint);
+    this.#answeredAt.set(endpoint, now());
     for (const { shard } of led) this.#byShard.set(shard!, endpoint);
   }
 }

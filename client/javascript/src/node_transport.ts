@@ -57,6 +57,7 @@ function createRoute(endpoint: string, pem: Pem | undefined): Route {
     const headers: Record<string, string> = { host: authority, ...given.headers };
     if (method === "POST") headers["content-length"] = String(Buffer.byteLength(body));
     const request = http.request({ agent, host, port, method, path: base + path, headers });
+    if (given.isBackground) request.on("socket", (socket) => socket.unref());
     const response = new Promise<HttpResponse>((resolve, reject) => {
       request.on("error", reject).on("response", (message) => receive(message, given, resolve, reject));
     });

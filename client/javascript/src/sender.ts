@@ -19,6 +19,7 @@ const RETRY_AFTER_MS_MAX = 5000;
 const PROXY_PATIENCE_MS = 1000;
 /** The speed that is assumed for the buffered part of a request. */
 const BUFFERED_BYTES_PER_MS = 1000;
+const LOOKUP: HttpRequest = { method: "GET", path: "/cluster", priority: "low", isBackground: true };
 
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
@@ -146,20 +147,16 @@ export class Sender {
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         return { value: outcome.value, response: outcome.response, isOpen, wasSlow };
       }
       const { blamesEndpoint, details: { isTransient, problem, retryAfterMs = 0 } } = outcome;
       isOpen ||= outcome.details.isOpen;
       failed.push({ endpoint, failure: outcome });
-      if (signal?.aborted) {
-        // A caller's own short timeout would otherwise send every call to a silent leader.
-        this.#leaders?.forget(endpoint);
-        break;
-      }
+      if (signal?.aborted) break;
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         break;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
@@ -179,7 +176,7 @@ export class Sender {
     return { ...summarize(failed, call.targetOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
   }
 
-  /** Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due. */
+  /** Returns the leader of the key's shard, if it is responsive. Starts a background lookup when one is due. */
   #findLeader(key: string | undefined): string | undefined {
     const leaders = this.#leaders;
     if (!key || !leaders) return undefined;
@@ -189,18 +186,19 @@ export class Sender {
         this.#lookUpShards(leaders, endpoint).catch(() => leaders.forget(endpoint));
       }
     }
-    return leaders.leaderOf(key);
+    return leaders.route(key);
   }
 
   /** Asks an endpoint which shards it leads. */
   async #lookUpShards(leaders: LeaderCache, endpoint: string): Promise<void> {
     const read = (response: HttpResponse) => leaders.update(endpoint, readJson(response));
-    const call = { method: "GET", path: "/cluster", priority: "low", signal: this.#lookups.signal, read } as const;
+    const call = { ...LOOKUP, signal: this.#lookups.signal, read };
     const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
     if (outcome instanceof Failure) throw outcome;
   }
 
-  #recordResponse(endpoint: string): void {
+  #recordResponse(endpoint: string, key: string | undefined): void {
+    if (key) this.#leaders?.recordAnswer(endpoint);
     this.#lastResponseAt = now();
     this.endpoints.restore(endpoint);
   }
@@ -252,9 +250,9 @@ export class Sender {
         const limitMs = silenceMs + bufferedMs;
         if (now() >= progressAt + limitMs) return giveUp(`the transfer has stood still for ${Math.round(limitMs)} ms`);
         if (now() >= deadline) return giveUp("the transfer has not ended within the call's timeoutMs");
-        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer);
+        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer, call.isBackground);
       };
-      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer, call.isBackground);
       if (call.signal) detach = onAbort(call.signal, () => giveUp("the call was cancelled"));
       interpret(call, pending.response, endpoint)
         .then(end, (error) => end(Failure.ofNetwork(error, pending.isUnsent?.())));
@@ -262,12 +260,12 @@ export class Sender {
   }
 
   #toRequest(call: HttpRequest, onProgress: () => void): HttpRequest {
-    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { method, path, body, priority, isStreamed, isBackground, headers: given } = call;
     const { authorization } = this.settings.token;
     const headers: Record<string, string> = given ? { ...given } : {};
     if (method === "POST") headers["content-type"] = "application/json";
     if (authorization) headers.authorization = authorization;
-    return { method, path, body, priority, isStreamed, headers, onProgress };
+    return { method, path, body, priority, isStreamed, isBackground, headers, onProgress };
   }
 }
 

@@ -1,7 +1,9 @@
 // Routing to the leaders of the shards, against mocks.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { readFile } from "node:fs/promises";
+import { createServer } from "node:http";
 import { join } from "node:path";
 import { test } from "node:test";
 import { setImmediate as nextTask } from "node:timers/promises";
@@ -116,12 +118,50 @@ test("a leader without an outcome is forgotten", async (t) => {
   assert.equal(await nodes.trace(2), "bca");
 });
 
-test("the leader of a cancelled call is forgotten", async (t) => {
-  const [nodes, controller] = [new Nodes(t, "b"), new AbortController()];
+for (const silenceMs of [100, 499, 500, 2000, 5500]) {
+  test(`a silent leader gets calls for half a second: ${silenceMs} ms`, async (t) => {
+    const [nodes, controller] = [new Nodes(t, "b"), new AbortController()];
+    await nodes.trace(16);
+    nodes.failures.b = () => new Promise(() => {});
+    const hung = nodes.client.get("k", { signal: controller.signal });
+    await nextTask();
+    nodes.failures = {};
+    nodes.nowMs += silenceMs;
+    const calls = await nodes.trace(5);
+    controller.abort();
+    await assert.rejects(hung);
+    // A lookup does not end the silence, but an answer in the leader's regular turn does.
+    assert.equal(calls, silenceMs < 500 ? "bbbbb" : "cabbb");
+  });
+}
+
+test("a leader expires without answers", async (t) => {
+  const nodes = new Nodes(t, "b");
   await nodes.trace(8);
-  nodes.failures.b = () => new Promise(() => controller.abort());
-  await assert.rejects(nodes.client.get("k", { signal: controller.signal }));
-  assert.equal(await nodes.trace(2), "ca");
+  for (const [pauseMs, node] of [[5000, "b"], [5000, "b"], [6000, "c"]]) {
+    nodes.nowMs += pauseMs;
+    assert.equal(await nodes.trace(1), node);
+  }
+});
+
+test("a pending lookup does not keep Node alive", { skip: "Deno" in globalThis }, async (t) => {
+  let onLookup;
+  const lookedUp = new Promise((resolve) => onLookup = resolve);
+  const server = createServer(async ({ url, socket }, response) => {
+    socket.unref();
+    if (url.endsWith("/cluster")) return onLookup();
+    const missing = problem(404, "key_not_found");
+    response.writeHead(404, Object.fromEntries(missing.headers)).end(await missing.text());
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  t.after(() => server.close().closeAllConnections());
+  const listActive = () => process.getActiveResourcesInfo().filter((name) => /Timeout|TCPSocket/.test(name));
+  const before = listActive();
+  const client = open(t, ["a", "b"].map((path) => `http://127.0.0.1:${server.address().port}/${path}/`));
+  for (let count = 0; count < 10; count++) await client.get("k");
+  await lookedUp;
+  await nextTask();
+  assert.deepEqual(listActive(), before);
 });
 
 test("a silent endpoint delays no other lookup, and close ends its own", async (t) => {

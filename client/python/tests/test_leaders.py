@@ -128,15 +128,28 @@ async def test_failed_leader_is_avoided_although_it_reports_its_shards(clock, fa
         assert await nodes.read(db) == "bbb"
 
 
-async def test_leader_of_a_cancelled_call_is_forgotten():
+@pytest.mark.parametrize("silence", [0.1, 0.49, 0.51, 2, 5.5])
+async def test_silent_leader_gets_calls_for_half_a_second(clock, silence):
     nodes = Nodes("b")
     async with nodes.client() as db:
+        await nodes.read(db, 8)
         await nodes.read(db, 8)
         nodes.failures["b"] = "cancel"
         with pytest.raises(asyncio.CancelledError):
             await db.get("k")
         nodes.failures.clear()
-        assert await nodes.read(db, 2) == "ca"
+        clock.suspend(silence)
+        # A lookup does not end the silence, but an answer in the leader's regular turn does.
+        assert await nodes.read(db, 1) + await nodes.read(db, 4) == ("bbbbb" if silence < 0.5 else "cabbb")
+
+
+async def test_leader_expires_without_answers(clock):
+    nodes = Nodes("b")
+    async with nodes.client() as db:
+        await nodes.read(db, 8)
+        for pause, node in [(5, "b"), (5, "b"), (7, "c")]:
+            clock.suspend(pause)
+            assert await nodes.read(db, 1) == node
 
 
 async def test_unknown_outcome_is_not_repeated_and_its_leader_is_forgotten():

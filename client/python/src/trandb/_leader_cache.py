@@ -16,6 +16,9 @@ _LOOKUP_CALLS_MIN = 8
 _LOOKUP_INTERVAL = 5.0
 LOOKUP_TIMEOUT = 2.0
 """Shorter than the interval, so that lookups do not overlap."""
+# Longer than the interval, so that the lookups of a busy client leave no gap.
+_ANSWER_AGE_MAX = 6.0
+_SILENCE_MAX = 0.5
 
 
 class LeaderCache:
@@ -24,12 +27,24 @@ class LeaderCache:
     def __init__(self) -> None:
         self._sharding = Sharding(1, ())
         self._by_shard: dict[int, Endpoint] = {}
+        self._answered_at: dict[Endpoint, float] = {}
+        self._silent_since: dict[Endpoint, float] = {}
+        """The start of the first call that was routed to a leader since its last answer to a call."""
         self._calls_since_lookup = 0
         self._looked_up_at = -math.inf
 
-    def leader_of(self, key: str) -> Endpoint | None:
-        shard = self._sharding.shard_of(key)
-        return None if shard is None else self._by_shard.get(shard)
+    def route(self, key: str) -> Endpoint | None:
+        """Returns the leader of the key's shard, if it is responsive. That leader then owes an answer."""
+        shard, time = self._sharding.shard_of(key), now()
+        leader = None if shard is None else self._by_shard.get(shard)
+        if leader is None or time >= self._answered_at[leader] + _ANSWER_AGE_MAX:
+            return None
+        return leader if time < self._silent_since.setdefault(leader, time) + _SILENCE_MAX else None
+
+    def note_answer(self, endpoint: Endpoint) -> None:
+        """Notes the answer to a call with a key. A leader that is cut off still answers lookups and stale reads."""
+        self._answered_at[endpoint] = now()
+        self._silent_since.pop(endpoint, None)
 
     def claim_lookup(self) -> bool:
         """Counts a call, and returns whether its caller must start a lookup."""
@@ -52,4 +67,5 @@ class LeaderCache:
         if led:
             self._sharding = Sharding(len(groups), report.get("partitions", ()))
         self.forget(endpoint)
+        self._answered_at[endpoint] = now()
         self._by_shard.update(led)

@@ -264,11 +264,11 @@ class Sender:
                 last = failure
             except BaseException:
                 attempts.note_failure(Failure("the call was interrupted", is_open=True, is_transient=True), sent_at)
-                # A caller's own short timeout would otherwise send every call to a silent leader.
-                self._leaders.forget(endpoint)
                 raise
             else:
                 balancer.note_response(endpoint)
+                if key:
+                    self._leaders.note_answer(endpoint)
                 return result
             attempts.note_failure(last, sent_at)
             if last.is_unfit:
@@ -279,6 +279,8 @@ class Sender:
             if last.fails_over:
                 failed.add(endpoint)
                 self._leaders.forget(endpoint)
+            elif key:
+                self._leaders.note_answer(endpoint)
             if last.problem.get("status") in (401, 403) and not last.is_open and settings.token.renew(token):
                 continue
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):
@@ -291,13 +293,13 @@ class Sender:
         raise last or Failure("no time was left for an attempt", is_open=False, is_transient=True)
 
     def _find_leader(self, key: str) -> Endpoint | None:
-        """Returns the leader of the key's shard, if it is known. Starts a lookup in the background when one is due."""
+        """Returns the leader of the key's shard, if it is responsive. Starts a background lookup when one is due."""
         if not key or len(self.settings.endpoints) == 1:
             return None
         if self._leaders.claim_lookup() and not self.is_closed:
             for endpoint in self.settings.endpoints:
                 self.runtime.spawn(partial(self._look_up_shards, endpoint))
-        return self._leaders.leader_of(key)
+        return self._leaders.route(key)
 
     async def _look_up_shards(self, endpoint: Endpoint) -> None:
         """Asks an endpoint which shards it leads. A failure causes no failover: a proxy may refuse only this route."""
