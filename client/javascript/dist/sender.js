@@ -3,9 +3,10 @@
 import { Endpoints } from "./endpoints.js";
 import { TranDBError, UnavailableError } from "./errors.js";
 import { maySucceedLater, summarize } from "./failed_attempts.js";
+import { LeaderCache, LOOKUP_TIMEOUT_MS } from "./leader_cache.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { blameProxy, needsProbe, PROBE } from "./proxy.js";
-import { Failure } from "./response.js";
+import { Failure, readJson } from "./response.js";
 import { Semaphore } from "./semaphore.js";
 import { ageMs, backoffMs, moment, now, onAbort, sleep, startTimer } from "./time.js";
 import { PIECE_BYTES } from "./transport.js";
@@ -14,11 +15,19 @@ const RETRY_DELAY_MS_MAX = 2000;
 const RETRY_AFTER_MS_MAX = 5000;
 /** A proxy waits at least this long for a node before it sends the request to another one. */ const PROXY_PATIENCE_MS = 1000;
 /** The speed that is assumed for the buffered part of a request. */ const BUFFERED_BYTES_PER_MS = 1000;
+const LOOKUP = {
+  method: "GET",
+  path: "/cluster",
+  priority: "low",
+  isBackground: true
+};
 /** The endpoints of a client, and its calls in progress. */ export class Sender {
   settings;
   transport;
   endpoints;
   #permits;
+  /** `undefined` if calls stay with one endpoint. */ #leaders;
+  #lookups = new AbortController();
   /** The endpoints that have no proxy which decodes paths. */ #probed = new Set();
   #lastResponseAt = -Infinity;
   #calls = 0;
@@ -29,6 +38,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
     this.endpoints = new Endpoints(settings.endpoints, rotates);
+    this.#leaders = rotates && settings.endpoints.length > 1 ? new LeaderCache() : undefined;
   }
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */ send(call) {
     return this.admit(call, async ()=>{
@@ -62,6 +72,7 @@ const RETRY_AFTER_MS_MAX = 5000;
   }
   /** Refuses further calls, and waits for those in progress. */ async drain() {
     this.#isClosed = true;
+    this.#lookups.abort();
     if (this.#calls > 0) await new Promise((resolve)=>this.#onIdle = resolve);
   }
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */ async exchange(call) {
@@ -75,7 +86,7 @@ const RETRY_AFTER_MS_MAX = 5000;
     let isOpen = false;
     let wasSlow = false;
     for(let retry = 0;;){
-      const endpoint = endpoints.choose(tried);
+      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -87,7 +98,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         return {
           value: outcome.value,
           response: outcome.response,
@@ -104,11 +115,12 @@ const RETRY_AFTER_MS_MAX = 5000;
       if (signal?.aborted) break;
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         break;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
@@ -126,7 +138,29 @@ const RETRY_AFTER_MS_MAX = 5000;
       wasSent
     };
   }
-  #recordResponse(endpoint) {
+  /** Returns the leader of the key's shard, if it is responsive. Starts a background lookup when one is due. */ #findLeader(key) {
+    const leaders = this.#leaders;
+    if (!key || !leaders) return undefined;
+    if (leaders.claimLookup() && !this.#isClosed) {
+      for (const endpoint of this.settings.endpoints){
+        // A failure causes no failover: a proxy may refuse only this route.
+        this.#lookUpShards(leaders, endpoint).catch(()=>leaders.forget(endpoint));
+      }
+    }
+    return leaders.route(key);
+  }
+  /** Asks an endpoint which shards it leads. */ async #lookUpShards(leaders, endpoint) {
+    const read = (response)=>leaders.update(endpoint, readJson(response));
+    const call = {
+      ...LOOKUP,
+      signal: this.#lookups.signal,
+      read
+    };
+    const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
+    if (outcome instanceof Failure) throw outcome;
+  }
+  #recordResponse(endpoint, key) {
+    if (key) this.#leaders?.recordAnswer(endpoint);
     this.#lastResponseAt = now();
     this.endpoints.restore(endpoint);
   }
@@ -171,15 +205,15 @@ const RETRY_AFTER_MS_MAX = 5000;
         const limitMs = silenceMs + bufferedMs;
         if (now() >= progressAt + limitMs) return giveUp(`the transfer has stood still for ${Math.round(limitMs)} ms`);
         if (now() >= deadline) return giveUp("the transfer has not ended within the call's timeoutMs");
-        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer);
+        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer, call.isBackground);
       };
-      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer, call.isBackground);
       if (call.signal) detach = onAbort(call.signal, ()=>giveUp("the call was cancelled"));
       interpret(call, pending.response, endpoint).then(end, (error)=>end(Failure.ofNetwork(error, pending.isUnsent?.())));
     });
   }
   #toRequest(call, onProgress) {
-    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { method, path, body, priority, isStreamed, isBackground, headers: given } = call;
     const { authorization } = this.settings.token;
     const headers = given ? {
       ...given
@@ -192,6 +226,7 @@ const RETRY_AFTER_MS_MAX = 5000;
       body,
       priority,
       isStreamed,
+      isBackground,
       headers,
       onProgress
     };

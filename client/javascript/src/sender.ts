@@ -3,9 +3,10 @@
 import { Endpoints } from "./endpoints.ts";
 import { type Problem, TranDBError, UnavailableError } from "./errors.ts";
 import { type FailedAttempt, maySucceedLater, summarize, type Target } from "./failed_attempts.ts";
+import { LeaderCache, LOOKUP_TIMEOUT_MS } from "./leader_cache.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { blameProxy, needsProbe, PROBE } from "./proxy.ts";
-import { Failure } from "./response.ts";
+import { Failure, readJson } from "./response.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, type Moment, moment, now, onAbort, sleep, startTimer } from "./time.ts";
@@ -18,10 +19,13 @@ const RETRY_AFTER_MS_MAX = 5000;
 const PROXY_PATIENCE_MS = 1000;
 /** The speed that is assumed for the buffered part of a request. */
 const BUFFERED_BYTES_PER_MS = 1000;
+const LOOKUP: HttpRequest = { method: "GET", path: "/cluster", priority: "low", isBackground: true };
 
 /** A request that is safe to repeat. */
 export interface Call<T> extends HttpRequest, Partial<Pick<Settings, "timeoutMs" | "attemptTimeoutMs" | "retries">> {
   readonly signal?: AbortSignal;
+  /** The key or prefix whose shard's leader gets the first attempt. */
+  readonly key?: string;
   /** Whether an attempt ends after `attemptTimeoutMs` even while bytes arrive. */
   readonly ignoresProgress?: boolean;
   /** The moment of the first copy of a write. It limits the retries. */
@@ -60,6 +64,9 @@ export class Sender {
   readonly transport: Transport;
   readonly endpoints: Endpoints;
   readonly #permits: Semaphore;
+  /** `undefined` if calls stay with one endpoint. */
+  readonly #leaders: LeaderCache | undefined;
+  readonly #lookups = new AbortController();
   /** The endpoints that have no proxy which decodes paths. */
   readonly #probed = new Set<string>();
   #lastResponseAt = -Infinity;
@@ -72,6 +79,7 @@ export class Sender {
     this.transport = transport;
     this.#permits = new Semaphore(settings.concurrency);
     this.endpoints = new Endpoints(settings.endpoints, rotates);
+    this.#leaders = rotates && settings.endpoints.length > 1 ? new LeaderCache() : undefined;
   }
 
   /** Sends a call whose failure leaves nothing in doubt, such as a read. */
@@ -111,6 +119,7 @@ export class Sender {
   /** Refuses further calls, and waits for those in progress. */
   async drain(): Promise<void> {
     this.#isClosed = true;
+    this.#lookups.abort();
     if (this.#calls > 0) await new Promise<void>((resolve) => this.#onIdle = resolve);
   }
 
@@ -126,7 +135,7 @@ export class Sender {
     let isOpen = false;
     let wasSlow = false;
     for (let retry = 0;;) {
-      const endpoint = endpoints.choose(tried);
+      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -138,7 +147,7 @@ export class Sender {
       }
       wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
       if (!(outcome instanceof Failure)) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         return { value: outcome.value, response: outcome.response, isOpen, wasSlow };
       }
       const { blamesEndpoint, details: { isTransient, problem, retryAfterMs = 0 } } = outcome;
@@ -147,11 +156,12 @@ export class Sender {
       if (signal?.aborted) break;
       if (blamesEndpoint) endpoints.avoid(endpoint);
       else if (!isTransient) {
-        this.#recordResponse(endpoint);
+        this.#recordResponse(endpoint, call.key);
         break;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
       const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {
         // Added to the jittered delay, so that clients rejected together do not return together.
@@ -166,7 +176,29 @@ export class Sender {
     return { ...summarize(failed, call.targetOf?.(failed.at(-1)!.failure.details.problem)), isOpen, wasSlow, wasSent };
   }
 
-  #recordResponse(endpoint: string): void {
+  /** Returns the leader of the key's shard, if it is responsive. Starts a background lookup when one is due. */
+  #findLeader(key: string | undefined): string | undefined {
+    const leaders = this.#leaders;
+    if (!key || !leaders) return undefined;
+    if (leaders.claimLookup() && !this.#isClosed) {
+      for (const endpoint of this.settings.endpoints) {
+        // A failure causes no failover: a proxy may refuse only this route.
+        this.#lookUpShards(leaders, endpoint).catch(() => leaders.forget(endpoint));
+      }
+    }
+    return leaders.route(key);
+  }
+
+  /** Asks an endpoint which shards it leads. */
+  async #lookUpShards(leaders: LeaderCache, endpoint: string): Promise<void> {
+    const read = (response: HttpResponse) => leaders.update(endpoint, readJson(response));
+    const call = { ...LOOKUP, signal: this.#lookups.signal, read };
+    const outcome = await this.#attempt(call, endpoint, LOOKUP_TIMEOUT_MS, now() + LOOKUP_TIMEOUT_MS);
+    if (outcome instanceof Failure) throw outcome;
+  }
+
+  #recordResponse(endpoint: string, key: string | undefined): void {
+    if (key) this.#leaders?.recordAnswer(endpoint);
     this.#lastResponseAt = now();
     this.endpoints.restore(endpoint);
   }
@@ -218,9 +250,9 @@ export class Sender {
         const limitMs = silenceMs + bufferedMs;
         if (now() >= progressAt + limitMs) return giveUp(`the transfer has stood still for ${Math.round(limitMs)} ms`);
         if (now() >= deadline) return giveUp("the transfer has not ended within the call's timeoutMs");
-        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer);
+        cancelTimer = startTimer(Math.min(progressAt + limitMs, deadline) - now(), onTimer, call.isBackground);
       };
-      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer);
+      let cancelTimer = startTimer(Math.min(silenceMs, deadline - now()), onTimer, call.isBackground);
       if (call.signal) detach = onAbort(call.signal, () => giveUp("the call was cancelled"));
       interpret(call, pending.response, endpoint)
         .then(end, (error) => end(Failure.ofNetwork(error, pending.isUnsent?.())));
@@ -228,12 +260,12 @@ export class Sender {
   }
 
   #toRequest(call: HttpRequest, onProgress: () => void): HttpRequest {
-    const { method, path, body, priority, isStreamed, headers: given } = call;
+    const { method, path, body, priority, isStreamed, isBackground, headers: given } = call;
     const { authorization } = this.settings.token;
     const headers: Record<string, string> = given ? { ...given } : {};
     if (method === "POST") headers["content-type"] = "application/json";
     if (authorization) headers.authorization = authorization;
-    return { method, path, body, priority, isStreamed, headers, onProgress };
+    return { method, path, body, priority, isStreamed, isBackground, headers, onProgress };
   }
 }
 
