@@ -437,10 +437,10 @@ planted-sample: (planted "commit-waits-below-its-locks" "counter-not-raised-by-d
     "range-insert-passes-the-lock" "read-passes-a-prepared-write" "session-revived-by-a-renewal" "snapshot-of-two-moments" \
     "split-drops-a-delete" "tx-answered-before-the-commit" "watch-commit-passes-its-votes")
 
-# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`, `round-trips`
+# Measure against the goals that need nothing installed; `just bench transactions`, `transfers`, `checker`, `cluster`, `partitions`, `disk`, `access`, `keys`, `ranges`, `clients`, `client-failover`, `round-trips`, `server-cost`
 [group('benchmarks')]
 bench *FLAGS:
-    @case "${1-}" in clients | client-failover | round-trips) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
+    @case "${1-}" in clients | client-failover | round-trips | server-cost) just "_bench-$1" "${@:2}" ;; *) just _bench-servers "$@" ;; esac
 
 _bench-servers *FLAGS: _bench-build
     {{ shipped }}/trandb-bench "$@"
