@@ -7,6 +7,6 @@ pub(crate) enum Effect {
     Read,
     /// Repeating it may overwrite concurrent changes.
     Write,
-    /// Carries an id, and the server runs it once.
+    /// Carries an id, and the server runs it once. A renewal needs no id, because a second copy is harmless.
     IdempotentWrite,
 }

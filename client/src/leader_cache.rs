@@ -27,8 +27,14 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(5);
 /// Shorter than the interval, so that lookups do not overlap.
 pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time for which lookups ignore a failed leader. It may still report its shards, but serve no request.
-const AVOID_TIME: Duration = Duration::from_secs(30);
+/// The time for which an answer counts. Longer than the interval, so that the lookups of a busy client leave no gap.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(6);
+
+/// A leader gets no further calls once it has owed an answer for this long.
+const SILENCE_MAX: Duration = Duration::from_millis(500);
+
+/// A lookup ends only a silence of this length. A leader that is cut off answers lookups, but no calls.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The leaders of a cluster, as far as the client knows them.
 #[derive(Debug)]
@@ -45,7 +51,7 @@ struct CacheState {
     partitioning: Partitioning,
     /// The id of each endpoint's cluster.
     clusters: Vec<Option<String>>,
-    avoided_until: HashMap<Endpoint, Instant>,
+    contacts: HashMap<Endpoint, Contact>,
     calls_since_lookup: u32,
     looked_up_at: Option<Instant>,
 }
@@ -55,6 +61,30 @@ struct Leader {
     endpoint: Arc<Endpoint>,
     /// The index of the endpoint that has reported this leader.
     reporter: usize,
+}
+
+/// The evidence that a leader is responsive.
+#[derive(Debug)]
+struct Contact {
+    /// The time of its last answer to a call, or of the last report of its shards.
+    answered_at: Instant,
+    /// The start of the first call that was routed to it since its last answer to a call.
+    silent_since: Option<Instant>,
+}
+
+impl Contact {
+    fn new(answered_at: Instant) -> Self {
+        Self {
+            answered_at,
+            silent_since: None,
+        }
+    }
+
+    /// Returns whether the leader is responsive. If so, it owes an answer from now on.
+    fn admit_call(&mut self, now: Instant) -> bool {
+        now < self.answered_at + ANSWER_AGE_MAX
+            && now < *self.silent_since.get_or_insert(now) + SILENCE_MAX
+    }
 }
 
 impl LeaderCache {
@@ -74,14 +104,15 @@ impl LeaderCache {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the leader of `key`'s shard, if it is known and in the cluster of the endpoint `current`. A later
+    /// Returns the leader of `key`'s shard, if it is responsive and in the cluster of the endpoint `current`. A later
     /// endpoint may belong to a standby cluster, which must get no request before a failover.
-    pub(crate) fn leader_of(&self, key: &str, current: usize) -> Option<Arc<Endpoint>> {
-        let known = self.state();
+    pub(crate) fn route(&self, key: &str, current: usize, now: Instant) -> Option<Arc<Endpoint>> {
+        let known = &mut *self.state();
         let count = NonZeroU16::new(u16::try_from(known.by_shard.len()).ok()?)?;
         let shard = known.partitioning.shard(key.as_bytes(), count);
         let leader = known.by_shard[usize::from(shard)].as_ref()?;
-        (known.clusters[leader.reporter] == known.clusters[current])
+        let contact = known.contacts.get_mut(&*leader.endpoint)?;
+        (known.clusters[leader.reporter] == known.clusters[current] && contact.admit_call(now))
             .then(|| Arc::clone(&leader.endpoint))
     }
 
@@ -99,20 +130,17 @@ impl LeaderCache {
         is_due
     }
 
-    /// Forgets the shards of `endpoint`, and returns whether it had any.
-    pub(crate) fn forget(&self, endpoint: &Endpoint) -> bool {
-        let mut has_led = false;
-        for leader in &mut self.state().by_shard {
-            has_led |= leader.take_if(|it| *it.endpoint == *endpoint).is_some();
+    /// Records that `leader` has answered a call.
+    pub(crate) fn record_answer(&self, leader: &Endpoint) {
+        if let Some(contact) = self.state().contacts.get_mut(leader) {
+            *contact = Contact::new(Instant::now());
         }
-        has_led
     }
 
-    /// Forgets the shards of a failed endpoint. If it had any, the next lookups ignore it.
-    pub(crate) fn avoid(&self, endpoint: &Endpoint) {
-        if self.forget(endpoint) {
-            let until = Instant::now() + AVOID_TIME;
-            self.state().avoided_until.insert(endpoint.clone(), until);
+    /// Forgets the shards of `endpoint`.
+    pub(crate) fn forget(&self, endpoint: &Endpoint) {
+        for leader in &mut self.state().by_shard {
+            leader.take_if(|it| *it.endpoint == *endpoint);
         }
     }
 
@@ -134,7 +162,9 @@ impl LeaderCache {
 
         let (known, now) = (&mut *self.state(), Instant::now());
         known.clusters[reporter].clone_from(&status.cluster);
-        known.avoided_until.retain(|_, until| *until > now);
+        known
+            .contacts
+            .retain(|_, it| now < it.silent_since.unwrap_or(it.answered_at) + TRIAL_INTERVAL);
         for leader in &mut known.by_shard {
             leader.take_if(|leader| leader.reporter == reporter);
         }
@@ -146,27 +176,11 @@ impl LeaderCache {
         known.partitioning = Partitioning::new(&overview.partitions).unwrap_or_default();
         known.by_shard.resize(reported.len(), None);
         for (leader, found) in known.by_shard.iter_mut().zip(reported) {
-            if let Some(endpoint) = found.filter(|it| !known.avoided_until.contains_key(&**it)) {
+            if let Some(endpoint) = found {
+                let contact = known.contacts.entry(Endpoint::clone(&endpoint));
+                contact.or_insert(Contact::new(now)).answered_at = now;
                 *leader = Some(Leader { endpoint, reporter });
             }
-        }
-    }
-}
-
-/// Forgets a leader if the caller cancels its attempt. A caller's own short timeout would otherwise send every call to
-/// a silent leader.
-pub(crate) struct ForgetOnCancel<'a>(pub(crate) Option<(&'a LeaderCache, &'a Endpoint)>);
-
-impl ForgetOnCancel<'_> {
-    pub(crate) fn disarm(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for ForgetOnCancel<'_> {
-    fn drop(&mut self) {
-        if let Some((leaders, endpoint)) = self.0 {
-            leaders.forget(endpoint);
         }
     }
 }

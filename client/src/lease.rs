@@ -14,10 +14,14 @@ use tokio::{
 use crate::{
     Error,
     clock::{Moment, run_while},
+    sender::AttemptLimit,
 };
 
 /// Delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A short time to live must not make an attempt too short for a distant node.
+const ATTEMPT_LIMIT_MIN: Duration = Duration::from_millis(500);
 
 /// The holder gives up this fraction of the time to live early, since the server's clock may run faster.
 const CLOCK_MARGIN_DIVISOR: u32 = 50;
@@ -77,6 +81,11 @@ impl Lease {
 
     pub(crate) fn renewal_age(&self) -> Duration {
         self.ttl / 3
+    }
+
+    /// The limit of each attempt of a renewal. After a node that hangs, it leaves time for another node.
+    pub(crate) fn attempt_limit(&self) -> AttemptLimit {
+        AttemptLimit((self.ttl / 4).max(ATTEMPT_LIMIT_MIN))
     }
 
     /// The age of the last renewal from which the lease may have expired.

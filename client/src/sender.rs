@@ -21,7 +21,7 @@ use crate::{
     effect::Effect,
     error::{Kind, is_endpoint_failure},
     failures::Failures,
-    leader_cache::{ForgetOnCancel, LOOKUP_TIMEOUT, LeaderCache},
+    leader_cache::{LOOKUP_TIMEOUT, LeaderCache},
     lock_queues::LockQueues,
     pending_acks::PendingAcks,
     request::read_request,
@@ -65,6 +65,10 @@ const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy)]
 pub(crate) struct FollowsOpenAttempt;
 
+/// Marks a request whose attempts may stand still for at most this time, even if the client allows more.
+#[derive(Clone, Copy)]
+pub(crate) struct AttemptLimit(pub(crate) Duration);
+
 impl Sender {
     /// Sends `request`, which concerns `key`, until `read` accepts a response.
     pub(crate) async fn send<A>(
@@ -93,7 +97,7 @@ impl Sender {
             .await
     }
 
-    /// Returns the leader of `key`'s shard, if it is known. Starts a lookup in the background when one is due.
+    /// Returns the leader of `key`'s shard, if it is responsive. Starts a lookup in the background when one is due.
     fn leader_of(self: &Arc<Self>, key: &str, now: Instant) -> Option<Arc<Endpoint>> {
         let leaders = self.leaders.as_ref()?;
         if leaders.claim_lookup(now) {
@@ -101,7 +105,7 @@ impl Sender {
                 tokio::spawn(Arc::clone(self).look_up_shards(index));
             }
         }
-        leaders.leader_of(key, self.endpoints.current())
+        leaders.route(key, self.endpoints.current(), now)
     }
 
     /// Asks one endpoint which shards it leads. A failure causes no failover: a proxy may refuse only this route.
@@ -120,19 +124,16 @@ impl Sender {
         }
     }
 
-    /// Returns whether `failure` suggests that `endpoint` no longer leads. If so, it forgets the endpoint's shards.
-    fn doubt_leader(&self, endpoint: &Endpoint, failure: &Kind) -> bool {
-        match (&self.leaders, failure) {
-            (Some(leaders), _) if is_endpoint_failure(failure) => leaders.avoid(endpoint),
-            // The node may be cut off. But it may also be healthy, and have lost the leader of another shard.
-            (Some(leaders), Kind::Problem(problem, _))
-                if problem.code == ErrorCode::OutcomeUnknown.as_str() =>
-            {
-                leaders.forget(endpoint);
-            }
-            _ => return false,
+    /// Records the end of an attempt, if it was routed to a `leader`.
+    fn record_routed(&self, leader: Option<&Endpoint>, failure: Option<&Kind>) {
+        let Some((leaders, leader)) = self.leaders.as_ref().zip(leader) else {
+            return;
+        };
+        if failure.is_some_and(is_leader_failure) {
+            leaders.forget(leader);
+        } else {
+            leaders.record_answer(leader);
         }
-        true
     }
 
     /// Like [`send`](Self::send), with a deadline and without a preferred leader.
@@ -158,10 +159,10 @@ impl Sender {
         let mut delays = None;
         let age = request.extensions().get::<WriteAge>();
         let mut endpoint = self.endpoints.pick();
+        let limit = request.extensions().get::<AttemptLimit>().map(|it| it.0);
+        let is_routed = leader.is_some();
         leader.take_if(|leader| **leader == *self.endpoints.get(endpoint));
-        // The first round over the endpoints skips the leader, which has had its attempt.
-        let mut skipped = leader.as_ref().and_then(|it| self.endpoints.index_of(it));
-        let mut untried = self.endpoints.len() - 1 - usize::from(skipped.is_some());
+        let mut untried = self.endpoints.len() - 1;
         let mut attempts = 0;
         // The failure of an earlier attempt that left the outcome unknown.
         let mut open = None;
@@ -174,7 +175,7 @@ impl Sender {
             };
             let start = self.clock.now();
             let deadline = || age.map_or(deadline, |age| age.deadline(start).min(deadline));
-            let patience = self.patience(effect, deadline());
+            let patience = self.patience(effect, deadline()).at_most(limit);
             let patience = patience.of_attempt(attempts, untried + usize::from(leader.is_some()));
             let response = self.attempt(at, request.clone(), patience);
             let read = |mut response: Response<Bytes>| {
@@ -183,11 +184,10 @@ impl Sender {
                 }
                 read(&response).map_err(|failure| response::blame_cut(failure, &response, at))
             };
-            let guard = ForgetOnCancel(self.leaders.as_ref().zip(leader.as_deref()));
-            let response = response.await;
-            guard.disarm();
-            let mut failure = match response.and_then(read) {
+            let routed = (is_routed && attempts == 1).then_some(at);
+            let mut failure = match response.await.and_then(read) {
                 Ok(response) => {
+                    self.record_routed(routed, None);
                     if leader.is_none() {
                         self.endpoints.record_response(endpoint);
                     }
@@ -195,21 +195,18 @@ impl Sender {
                 }
                 Err(failure) => failure,
             };
-            let index = leader.is_none().then_some(endpoint).or(skipped);
+            self.record_routed(routed, Some(&failure.kind));
+            let index = leader.is_none().then_some(endpoint);
             failures.record(&mut failure.kind, index, self.endpoints.len());
             let is_open = failure.kind.outcome(effect) == Outcome::Unknown;
             if let Some(age) = age.filter(|_| is_open) {
                 age.record_open_attempt(start);
             }
             let elsewhere = is_endpoint_failure(&failure.kind);
-            let is_doubted = self.doubt_leader(at, &failure.kind);
             // Only the first attempt goes to the leader, which may be the only overloaded node.
-            let from_leader = leader.take().filter(|_| is_doubted);
+            let from_leader = leader.take().filter(|_| is_leader_failure(&failure.kind));
             if elsewhere && from_leader.is_none() {
                 endpoint = self.endpoints.fail_over(endpoint);
-                if skipped.take_if(|skipped| *skipped == endpoint).is_some() {
-                    endpoint = self.endpoints.fail_over(endpoint);
-                }
             }
             if !failures.may_go_on(effect, &failure.kind) {
                 break failure.kind;
@@ -354,6 +351,12 @@ impl Sender {
     pub(crate) fn follow(&self, request: &mut Request<Bytes>) -> Option<Progress> {
         self.reports_progress.then(|| Progress::attach(request))
     }
+}
+
+/// Returns whether `failure` suggests that a node no longer leads. A node without an outcome may be cut off.
+fn is_leader_failure(failure: &Kind) -> bool {
+    is_endpoint_failure(failure)
+        || matches!(failure, Kind::Problem(problem, _) if problem.code == ErrorCode::OutcomeUnknown.as_str())
 }
 
 /// A source of one jitter seed per retried request.

@@ -118,7 +118,8 @@ impl Session {
     /// Like [`renew`](Self::renew), but the end of the session is an error.
     pub(crate) async fn send_renewal(&self) -> Result<(), Error> {
         let effect = Effect::IdempotentWrite;
-        let request = admin_request(&format!("/sessions/{}/renew", self.id), effect)?;
+        let mut request = admin_request(&format!("/sessions/{}/renew", self.id), effect)?;
+        request.extensions_mut().insert(self.lease.attempt_limit());
         let (key, sent_at) = (self.id.key(), self.client.sender.clock.now());
         let renewed = self
             .client

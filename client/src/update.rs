@@ -182,7 +182,7 @@ impl SetTtl {
         self
     }
 
-    pub(crate) async fn send(self) -> Result<bool, Error> {
+    async fn send(self) -> Result<bool, Error> {
         let key = self.key.map_err(invalid_key)?;
         let method = self.ttl.map_or(Method::DELETE, |_| Method::POST);
         let request = write::request(
@@ -250,7 +250,7 @@ fn invalid_key(error: InvalidKey) -> Error {
     Error::not_sent(Kind::InvalidKey(error), Effect::Write)
 }
 
-fn parse_has_value(response: &Response<Bytes>) -> Result<bool, AttemptError> {
+pub(crate) fn parse_has_value(response: &Response<Bytes>) -> Result<bool, AttemptError> {
     Ok(response.status() == StatusCode::NO_CONTENT
         || response::none_if_key_not_found::<()>(response)?.is_some())
 }

@@ -11,7 +11,9 @@ use std::{
     time::Duration,
 };
 
-use trandb_common::limits::SESSION_TTL_DEFAULT;
+use bytes::Bytes;
+use http::{Method, Request};
+use trandb_common::{limits::SESSION_TTL_DEFAULT, path};
 
 pub(crate) use self::claim::{Claim, Lifetime};
 use crate::{
@@ -20,7 +22,10 @@ use crate::{
     effect::Effect,
     error::Kind,
     lease::Lease,
-    request::{parse_key, parse_ttl},
+    request::{build_request, parse_key, parse_ttl},
+    response::parse_head,
+    update::parse_has_value,
+    write::{self, Condition},
 };
 
 /// A lock on a key. It ends by [`release`](Self::release), or when its time passes without a renewal. Dropping
@@ -184,24 +189,12 @@ impl Lock {
     }
 
     async fn extend(&self) -> Result<bool, Error> {
-        let version = self.version;
         if let Some(session) = &self.session {
             // Another client may have deleted the key while the session lives.
-            return Ok(session.renew().await?
-                && self
-                    .client
-                    .stat(&self.key)
-                    .await?
-                    .is_some_and(|stat| stat.version == version));
+            return Ok(session.renew().await? && self.check_key().await?);
         }
         let sent_at = self.client.sender.clock.now();
-        match self
-            .client
-            .set_ttl(&self.key, self.lease.ttl())
-            .if_version(version)
-            .send()
-            .await
-        {
+        match self.renew_key().await {
             Ok(true) => {
                 self.lease.extend(sent_at);
                 Ok(true)
@@ -209,6 +202,32 @@ impl Lock {
             Err(error) if error.is_conflict() => Ok(false),
             other => other,
         }
+    }
+
+    /// Returns whether the key still has the lock's version.
+    async fn check_key(&self) -> Result<bool, Error> {
+        let request = Request::head(path::of_key(&self.key)).extension(self.lease.attempt_limit());
+        let request = build_request(request, Bytes::new(), Effect::Read)?;
+        let stat = self
+            .client
+            .send(Some(&self.key), Effect::Read, request, parse_head);
+        Ok(stat.await?.is_some_and(|stat| stat.version == self.version))
+    }
+
+    /// Begins the key's time to live again. It needs no id: a late copy extends only this version of the key.
+    async fn renew_key(&self) -> Result<bool, Error> {
+        let effect = Effect::IdempotentWrite;
+        let request = write::request(
+            Method::POST,
+            format!("{}/ttl", path::of_key(&self.key)),
+            Some(Condition::Version(self.version)),
+            Some(parse_ttl(self.lease.ttl())?),
+        );
+        let request = request.extension(self.lease.attempt_limit());
+        let request = build_request(request, Bytes::new(), effect)?;
+        self.client
+            .send(Some(&self.key), effect, request, parse_has_value)
+            .await
     }
 
     /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.

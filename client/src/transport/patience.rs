@@ -76,6 +76,15 @@ impl Patience {
         }
     }
 
+    /// Shortens the times for which an attempt may stand still to `limit`.
+    pub(crate) fn at_most(mut self, limit: Option<Duration>) -> Self {
+        if let Some((standstill, limit)) = self.standstill.as_mut().zip(limit) {
+            standstill.first = standstill.first.min(limit);
+            standstill.max = standstill.max.min(limit);
+        }
+        self
+    }
+
     pub(crate) fn has_ended(self) -> bool {
         Instant::now() >= self.deadline
     }

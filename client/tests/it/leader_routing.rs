@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use trandb_client::{Client, ClientBuilder, Key, Outcome, RetryPolicy};
 use trandb_common::{ErrorCode, Partitioning};
 
-use crate::scripted::{Script, Step, found, problem, respond, written};
+use crate::scripted::{Script, Step, delayed_problem, found, problem, respond, written};
 
 /// The report of `node` in `cluster`. The nodes 1 to 3 advertise the addresses `x`, `y` and `z`.
 fn report(cluster: &str, node: u64, leaders: &[u64]) -> Step {
@@ -173,13 +173,57 @@ async fn leader_without_an_outcome_is_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_of_a_cancelled_call_is_forgotten() {
+async fn silent_leader_gets_calls_for_half_a_second() {
+    for step_ms in [30, 170, 499, 500, 2000] {
+        let it = Fixture::after_lookup(reports(&[2])).await;
+        for silence_ms in (0..2500).step_by(step_ms) {
+            let step = Duration::from_millis(step_ms as u64);
+            timeout(step, it.write(0, vec![Step::NoResponse]))
+                .await
+                .expect_err("silent");
+            assert_eq!(
+                it.script.order().ends_with('b'),
+                silence_ms < 500,
+                "{silence_ms}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_answer_ends_the_silence() {
     let it = Fixture::after_lookup(reports(&[2])).await;
-    let write = it.write(0, vec![Step::NoResponse]);
-    timeout(Duration::from_secs(1), write)
-        .await
-        .expect_err("silent");
-    assert_eq!(it.read(1, vec![]).await, "a");
+    let late = delayed_problem(Duration::from_secs(2), ErrorCode::PreconditionFailed);
+    let meanwhile = async {
+        sleep(Duration::from_secs(1)).await;
+        it.read(1, vec![]).await
+    };
+    assert_eq!(tokio::join!(it.write(0, vec![late]), meanwhile).1, "a");
+    assert_eq!(it.read(1, vec![]).await, "b");
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_expires_without_answers() {
+    let it = Fixture::after_lookup(reports(&[2])).await;
+    for (pause, endpoint) in [(5, "b"), (5, "b"), (6, "a")] {
+        sleep(Duration::from_secs(pause)).await;
+        assert_eq!(it.read(1, vec![]).await, endpoint);
+    }
+}
+
+/// The last endpoint may be a standby database.
+#[tokio::test(start_paused = true)]
+async fn failover_passes_no_healthy_leader() {
+    for code in [ErrorCode::Overloaded, ErrorCode::OutcomeUnknown] {
+        let it = Fixture::new(&ABC, identity);
+        it.read(8, reports(&[2]).into()).await;
+        assert_eq!(
+            it.write(0, vec![problem(code), Step::NotSent, written()])
+                .await,
+            "bab"
+        );
+        assert_eq!(it.read(1, vec![]).await, "b");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,12 +236,12 @@ async fn overloaded_leader_gets_only_first_attempts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failover_tries_each_endpoint_once() {
-    for (leader, order) in [(1, "abc"), (2, "bac"), (3, "cab")] {
+async fn routing_keeps_the_order_of_failover() {
+    for (leader, order) in [(1, "abc"), (2, "babc"), (3, "cabc")] {
         let it = Fixture::after_lookup(reports(&[leader])).await;
-        let steps = vec![Step::NotSent, Step::NotSent, Step::NotSent];
+        let steps = order.chars().map(|_| Step::NotSent).collect();
         assert_eq!(it.write(0, steps).await, order);
-        assert_eq!(it.script.waits()[11..], [Duration::ZERO; 2]);
+        assert!(it.script.waits()[11..].iter().all(Duration::is_zero));
     }
 }
 

@@ -37,6 +37,10 @@ fn client(script: &Script) -> Client {
     script.configure(|builder| builder.retries(RetryPolicy::none()).timeout(4 * TTL))
 }
 
+fn client_of_two(script: &Script) -> Client {
+    script.configure(|builder| builder.endpoint("http://a").endpoint("http://b"))
+}
+
 /// Acquires a lock by two requests. The later ones get `steps`.
 async fn acquire(steps: impl IntoIterator<Item = Step>) -> (Script, Lock) {
     let script = Script::new([free(), written()].into_iter().chain(steps));
@@ -191,15 +195,16 @@ async fn fencing_token_grows_with_epoch_then_counter() {
 /// The server may have counted the time to live from the moment at which the request was sent.
 #[tokio::test(start_paused = true)]
 async fn time_counts_from_the_request_not_its_response() {
+    let silence = || repeat_with(|| Step::NoResponse).take(10);
     let start = Instant::now();
     let late = Step::DelayedResponse(DELAY, response(200, &["etag: \"e1-2\""], ""));
-    let script = Script::new([free(), late, Step::NoResponse]);
+    let script = Script::new([free(), late].into_iter().chain(silence()));
     let lock = client(&script).lock("lock", TTL).await.expect("free");
     assert_eq!(held_for(lock, start).await, SAFE_TIME);
 
     let start = Instant::now();
     let late = Step::DelayedResponse(DELAY, response(204, &[], ""));
-    let (_, lock) = acquire([late, Step::NoResponse]).await;
+    let (_, lock) = acquire([late].into_iter().chain(silence())).await;
     assert_eq!(held_for(lock, start).await, RENEWAL_INTERVAL + SAFE_TIME);
 }
 
@@ -214,6 +219,33 @@ async fn failed_renewals_do_not_extend_the_time() {
         let start = Instant::now();
         let (_, lock) = acquire(repeat_with(failure).take(200)).await;
         assert_eq!(held_for(lock, start).await, SAFE_TIME);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_outlasts_a_node_that_hangs() {
+    for seconds in 1..=20 {
+        let ttl = Duration::from_secs(seconds);
+        let script = Script::new([free(), written(), Step::NoResponse]);
+        script.extend(repeat_with(done).take(9));
+        let mut lock = client_of_two(&script)
+            .lock("lock", ttl)
+            .await
+            .expect("free");
+        assert_eq!(lock.hold(sleep(2 * ttl)).await, Some(()), "{seconds}");
+
+        // Under a session, either the renewal or the check of the key hangs.
+        for position in [3, 4] {
+            let body = format!(r#"{{"session":"0000000000000001{seconds:016x}","ttl":{seconds}}}"#);
+            let live = || respond(200, &["etag: \"e1-2\"", "content-length: 0"], body.clone());
+            let mut steps = vec![live(), free(), written()];
+            steps.extend(repeat_with(live).take(20));
+            steps.insert(position, Step::NoResponse);
+            let client = client_of_two(&Script::new(steps));
+            let session = client.open_session(ttl).await.expect("opened");
+            let mut lock = session.lock("lock").await.expect("free");
+            assert_eq!(lock.hold(sleep(2 * ttl)).await, Some(()), "{seconds}");
+        }
     }
 }
 
