@@ -49,7 +49,7 @@ impl Codec for ClientCodec {
             (None, _) => self.client.increment("hot", out),
             (Some(_), Operation::Get) => self.client.get(&key, out),
             (Some(values), Operation::Put) => {
-                self.client.put(&key, &values.value(request.key), out)
+                self.client.put(&key, &values.value(request.key), out);
             }
         }
     }

@@ -127,7 +127,7 @@ impl Comparison {
 
     fn compare_load(&self, call: &str, codec: &dyn Codec, mix: Mix) {
         self.compare(call, &|address| {
-            run_load(address, codec, mix.with_limit(CALLS as u64))
+            run_load(address, codec, mix.with_limit(CALLS as u64));
         });
     }
 

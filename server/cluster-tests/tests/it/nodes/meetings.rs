@@ -177,6 +177,27 @@ async fn no_survivor_starts_beside_a_side_that_serves() {
     }
 }
 
+/// The sides know each other's addresses at least as seeds.
+#[tokio::test(start_paused = true)]
+async fn sides_meet_whichever_has_removed_the_other() {
+    for variant in 1..4 {
+        let cluster = split(Cluster::new(3).on_disks(Fsync::Always)).await;
+        if variant & 1 != 0 {
+            cluster.remove(1, SURVIVOR).await;
+        }
+        for at in DEAD.into_iter().filter(|_| variant & 2 != 0) {
+            cluster.remove(SURVIVOR, at).await;
+        }
+        sleep(Duration::from_secs(30)).await;
+        cluster.network.heal();
+        let epoch = |at| cluster.node(at).map().map(|map| map.cluster_epoch());
+        within(10, "the dead nodes learn of the recovery", || {
+            DEAD.iter().all(|at| epoch(*at) == epoch(SURVIVOR))
+        })
+        .await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn failed_checkpoint_shows_in_the_status_until_the_disk_has_room() {
     let cluster = split(Cluster::new(3).on_disks(Fsync::Always)).await;
@@ -205,7 +226,9 @@ async fn only_one_side_starts_after_a_power_cut() {
         cluster.network.heal();
 
         let first: &[usize] = if lead_ms > 0 { &[SURVIVOR] } else { &DEAD };
-        first.iter().for_each(|at| cluster.start(*at));
+        for at in first {
+            cluster.start(*at);
+        }
         sleep(Duration::from_millis(lead_ms.unsigned_abs())).await;
         cluster.start_all();
         let epoch = |at| cluster.node(at).map().map(|map| map.shard_epoch(SHARD));

@@ -43,6 +43,9 @@ use crate::{
 /// Time between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Time between two looks for a recovery at the seeds.
+const SEEDS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Probes all other nodes until this one stops, or is evicted and no longer needed.
 pub(crate) struct Prober {
     pub(crate) me: MemberId,
@@ -82,7 +85,34 @@ impl Probe {
 }
 
 impl Prober {
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
+        tokio::select! {
+            biased;
+            () = self.watch_seeds() => {}
+            () = self.probe_members() => {}
+        }
+    }
+
+    /// Looks for a recovery at the seeds that the map lacks: the survivor may have moved, or this side may have removed
+    /// it. It has its own rounds, because a silent seed would delay the probes.
+    fn watch_seeds(&self) -> impl Future<Output = ()> + use<> {
+        let (groups, peers) = (Arc::clone(&self.groups), Arc::clone(&self.peers));
+        let (client, lifecycle) = (Arc::clone(&self.client), Arc::clone(&self.lifecycle));
+        let seeds = self.seeds.clone();
+        async move {
+            while lifecycle.next_round(SEEDS_INTERVAL).await {
+                let outside = seeds_outside_map(&seeds, &groups);
+                if let Some(map) = fetch_newest_map(&client, &peers, outside).await
+                    && map.cluster_epoch() > groups.map(ClusterMap::cluster_epoch)
+                    && let Err(reason) = accept_map(&groups, map)
+                {
+                    lifecycle.request_exit(reason);
+                }
+            }
+        }
+    }
+
+    async fn probe_members(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
             let stored = self.local_health.memory.stored();
             let probes = self.probe(self.groups.other_nodes()).await;
@@ -174,9 +204,14 @@ impl Prober {
     /// Fetches the newest cluster map if the members group may no longer send its changes here.
     async fn update_map(&self, mut probes: Vec<Probe>) {
         let has_leader = self.groups.members_group().status().leader_is_active;
-        // The map may name only members that are gone, or a silent member may have been recovered at a seed's address.
-        if !has_leader || probes.iter().any(|probe| probe.health.is_none()) {
-            probes.extend(self.probe(self.seeds_outside_map()).await);
+        // The map may name only members that are gone.
+        if !has_leader {
+            let (node, outside) = (NodeId::NONE, seeds_outside_map(&self.seeds, &self.groups));
+            let outside = outside
+                .into_iter()
+                .map(|addr| Address { node, addr })
+                .collect();
+            probes.extend(self.probe(outside).await);
         }
         let revision = self.groups.map(ClusterMap::revision);
         let cannot_store = self.local_health.disk() != DiskCondition::Healthy;
@@ -196,16 +231,6 @@ impl Prober {
         {
             self.lifecycle.request_exit(reason);
         }
-    }
-
-    fn seeds_outside_map(&self) -> Vec<Address> {
-        let nodes = self.groups.other_nodes();
-        let is_known = |addr: &String| {
-            *addr == self.groups.info.peer_addr || nodes.iter().any(|node| node.addr == *addr)
-        };
-        let unknown = self.seeds.iter().filter(|addr| !is_known(addr)).cloned();
-        let node = NodeId::NONE;
-        unknown.map(|addr| Address { node, addr }).collect()
     }
 
     /// Records one round of probes that ended at `now`. This node held `stored` bytes when the round began.
@@ -274,4 +299,16 @@ impl Prober {
             }
         }
     }
+}
+
+fn seeds_outside_map(seeds: &[String], groups: &Groups) -> Vec<String> {
+    let nodes = groups.other_nodes();
+    let is_known = |addr: &String| {
+        *addr == groups.info.peer_addr || nodes.iter().any(|node| node.addr == *addr)
+    };
+    seeds
+        .iter()
+        .filter(|addr| !is_known(addr))
+        .cloned()
+        .collect()
 }

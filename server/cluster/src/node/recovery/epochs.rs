@@ -187,6 +187,9 @@ impl EpochFollower {
             }
             old => {
                 if let Some(old) = old {
+                    if !self.groups.keep_checkpoint(&old).await {
+                        return;
+                    }
                     delete_replica(&old).await;
                 }
                 self.start_empty_shard(shard, epoch).await

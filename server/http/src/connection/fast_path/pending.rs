@@ -262,7 +262,7 @@ impl PendingResponse {
                     write_regular_head(output, &response, connection);
                     match response.body().as_bytes() {
                         Some(body) if body.len() <= VALUE_BYTES_MAX => {
-                            output.extend_from_slice(body)
+                            output.extend_from_slice(body);
                         }
                         _ => {
                             self.state = State::Sending {
