@@ -4,8 +4,8 @@
 
 use anyhow::{Context, bail};
 
-use super::{Client, Codec, Library, Response, ResponseError, first_line, holds_prefix};
-use crate::workload::{KeyPrefix, Operation, Request, Values, key_text};
+use super::{Codec, Response, ResponseError, first_line};
+use crate::workload::{Operation, Request, Values, key_text};
 
 /// The response body of servers with a constant response: 128 bytes.
 pub const CONSTANT_BODY: &str = "vvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvvv\
@@ -173,31 +173,6 @@ impl Codec for AdditionCodec {
     fn decode(&self, _request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
         let is_sum = |body: &[u8]| trandb_common::mutation::parse_integer(body).is_some();
         Ok(parse_response(input)?.map(|response| response.check(is_sum)))
-    }
-}
-
-/// The codec that reads a prefix of TranDB with its values. The key of a request is the number of a [`KeyPrefix`].
-pub(crate) struct PrefixCodec {
-    client: Client,
-    values: Values,
-}
-
-impl PrefixCodec {
-    pub(crate) fn new(values: Values) -> Self {
-        let client = Client::new(Library::Python);
-        Self { client, values }
-    }
-}
-
-impl Codec for PrefixCodec {
-    fn encode(&self, request: Request, out: &mut Vec<u8>) {
-        let prefix = KeyPrefix(request.key).text();
-        self.client.page(&String::from_utf8_lossy(&prefix), out);
-    }
-
-    fn decode(&self, request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
-        let is_correct = |body: &[u8]| holds_prefix(body, KeyPrefix(request.key), &self.values);
-        Ok(parse_response(input)?.map(|response| response.check(is_correct)))
     }
 }
 

@@ -16,6 +16,7 @@ mod etcd_messages;
 mod grpc;
 mod http;
 mod memcached;
+mod prefix;
 mod redis;
 pub mod transactions;
 pub(crate) mod transfers;
@@ -28,7 +29,8 @@ use rustls::ClientConfig;
 pub use self::http::CONSTANT_BODY;
 pub(crate) use self::{
     etcd_grpc::EtcdGrpcCodec,
-    http::{AdditionCodec, KeyValueCodec, PrefixCodec, parse_response},
+    http::{AdditionCodec, KeyValueCodec, parse_response},
+    prefix::PrefixCodec,
 };
 
 use self::client::{Client, ClientCodec, Library};
