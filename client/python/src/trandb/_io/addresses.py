@@ -45,7 +45,7 @@ class _Lookup:
     async def wait(self, deadline: float) -> None:
         if not await self._done.wait(deadline - now()):
             raise TimeoutError("the lookup of its name has not ended in time")
-        # A program that only reads keeps its single thread, and so can fork safely.
+        # A program that only reads from one endpoint keeps its single thread, and so can fork safely.
         if self._thread:
             self._thread.join()
 

@@ -64,6 +64,8 @@ pub(super) struct PendingResponse {
     unfinished: Option<Unfinished>,
     /// Whether the request has `Connection: keep-alive`.
     pub(super) wants_keep_alive: bool,
+    /// Whether the head of the response has `Connection: close`.
+    pub(super) is_last: bool,
     /// The size of the response's body, once it is known.
     pub(super) body_bytes: u64,
 }
@@ -176,6 +178,7 @@ impl PendingResponse {
             audited_segment: app.access().audit.as_ref().map(|_| segment.into()),
             waiting_since: None,
             wants_keep_alive: false,
+            is_last: false,
             body_bytes: 0,
             unfinished: None,
         }
@@ -234,6 +237,7 @@ impl PendingResponse {
                 return Poll::Pending;
             };
             self.unfinished = None;
+            self.is_last = matches!(connection, ConnectionHeaders::Close);
             let metrics = app.metrics();
             if let Some(since) = self.waiting_since {
                 metrics.record_wait(self.labels, since.elapsed());

@@ -60,13 +60,15 @@ enum ForHyper {
     Bytes(u64),
     /// The rest of the connection.
     Everything,
+    /// Only the end of the input. No request may run after a response with `Connection: close` (RFC 9112, section 9.6).
+    End,
 }
 
 impl ForHyper {
     /// Returns how many of the next `available` bytes belong to hyper.
     fn share_of(self, available: usize) -> usize {
         match self {
-            Self::Nothing => 0,
+            Self::Nothing | Self::End => 0,
             Self::Bytes(bytes) => available.min(usize::try_from(bytes).unwrap_or(usize::MAX)),
             Self::Everything => available,
         }
@@ -191,6 +193,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
         if let Some(share) = self.tokens.share().filter(|_| pending.body_bytes > 0) {
             share.charge(0, pending.body_bytes);
         }
+        if pending.is_last {
+            self.for_hyper = ForHyper::End;
+        }
         self.pending = None;
         Poll::Ready(responded)
     }
@@ -202,6 +207,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<usize>> {
+        if self.for_hyper == ForHyper::End {
+            return self.inner.poll_send_buffered(cx).map_ok(|()| 0);
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
         let read = buffer.filled().len() - before;
@@ -239,7 +247,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
                 self.count_input_for_hyper(share);
                 break;
             }
-            if self.leftover.len() >= READ_BUFFER_BYTES_MAX {
+            if self.for_hyper == ForHyper::End {
+                self.leftover.clear();
+            } else if self.leftover.len() >= READ_BUFFER_BYTES_MAX {
                 // The head is too long: hyper rejects it.
                 self.for_hyper = ForHyper::Everything;
             } else if !self.leftover.is_empty() {
@@ -433,6 +443,19 @@ pub(super) mod tests {
             assert_eq!(read(&mut server), None);
             assert_eq!(responses(&mut client).await.len(), 1);
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn no_request_follows_a_closing_response() {
+        let write = put("one").replace("host:", &format!("idempotency-key: {:032}\r\nhost:", 1));
+        for next in [write.as_str(), &put("two"), GET, DELETE, &GET[..5]] {
+            let (mut client, mut server) = connection();
+            server.inner.state().begin_close();
+            let requests = [&write, next].concat();
+            client.write_all(requests.as_bytes()).await.expect("sent");
+            assert_eq!(read(&mut server).as_deref(), Some(""), "{next}");
+            assert_eq!(responses(&mut client).await.len(), 1, "{next}");
         }
     }
 
