@@ -1,6 +1,7 @@
 """The overview of the page, with the doctor's opinion of the same faults."""
 
 import json
+import os
 import re
 import signal
 
@@ -104,6 +105,8 @@ def test_transaction_in_doubt_is_found(servers, page):
     (locked_key, shard), (home_key, home) = key_held_by(n1), key_held_by(n3)
     # n1 prepares the transaction. Its commit goes to the home on n3, which does not respond.
     n3.process.send_signal(signal.SIGSTOP)
+    # Some of its threads may run on for a moment after the signal.
+    os.waitpid(n3.process.pid, os.WUNTRACED)
     transaction = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2"
     writes = [{"op": "put", "key": key, "text": "new"} for key in [home_key, locked_key]]
     body = json.dumps({"id": transaction, "writes": writes, "timeout_ms": 1000}).encode()

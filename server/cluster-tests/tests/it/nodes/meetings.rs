@@ -109,6 +109,16 @@ async fn write_everywhere(cluster: &Cluster, round: usize) -> Vec<Key> {
     join_all(writes).await.into_iter().flatten().collect()
 }
 
+/// Fails if a node follows the survivor's map, and counts a replica of the other side as the recovered shard.
+fn assert_no_foreign_replica(cluster: &Cluster, at: usize) {
+    let [own, recovered] = [at, SURVIVOR].map(|at| cluster.node(at).map().expect("a member"));
+    cluster.node(at).replica(SHARD, |status, shard| {
+        let is_current = own.cluster_epoch() == recovered.cluster_epoch()
+            && status.epoch == recovered.shard_epoch(SHARD);
+        assert!(!is_current || shard.value_bytes(&key("k")) > 0, "at {at}");
+    });
+}
+
 /// The keys in a data directory and in its checkpoints.
 fn stored_keys(disk: &SimulatedDisk) -> Vec<Key> {
     let checkpoints = (1..)
@@ -144,6 +154,9 @@ async fn every_acknowledged_write_stays_on_a_disk() {
 
         let served = cluster.read(SURVIVOR, "k").await.value;
         assert_eq!(served, value("recovered"));
+        for at in DEAD {
+            assert_no_foreign_replica(&cluster, at);
+        }
         cluster.crash(&(0..cluster.machines.len()).collect::<Vec<_>>());
         set_free_bytes(&cluster, 1 << 30);
         let disks = cluster.machines.iter().flat_map(|it| &it.disk);
