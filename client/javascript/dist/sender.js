@@ -86,7 +86,8 @@ const LOOKUP = {
     let isOpen = false;
     let wasSlow = false;
     for(let retry = 0;;){
-      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
+      const leader = failed.length === 0 ? this.#findLeader(call.key) : undefined;
+      const endpoint = endpoints.choose(tried, leader);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -119,7 +120,8 @@ const LOOKUP = {
         break;
       }
       // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
-      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown";
+      // A leader gets all calls, so it may be the only overloaded node. A renewal has no time to wait for such a node.
+      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown" || problem?.code === "overloaded" && (endpoint === leader || call.priority === "high");
       if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {

@@ -21,11 +21,11 @@ class Nodes {
   failures = {};
   reports = {};
 
-  constructor(t, leaders, names = "abc") {
+  constructor(t, leaders, names = "abc", options = {}) {
     t.mock.method(performance, "now", () => this.nowMs);
     this.leaders = leaders;
     const fetch = async (url, init) => await this.#respond(new URL(url), init);
-    this.client = open(t, [...names].map((name) => `${name}.invalid:1`), { fetch });
+    this.client = open(t, [...names].map((name) => `${name}.invalid:1`), { fetch, ...options });
   }
 
   #respond({ host: [node], pathname }, init) {
@@ -109,6 +109,19 @@ for (const code of ["a broken connection", "not_ready", "shard_unavailable"]) {
     nodes.nowMs += 30_000;
     assert.match(await nodes.trace(8), /bbb$/);
   });
+}
+
+for (const code of ["overloaded", "not_ready", "shard_unavailable"]) {
+  for (const leader of "abc") {
+    test(`${code} at the leader ${leader} costs no retry`, async (t) => {
+      const nodes = new Nodes(t, leader, "abc", { retries: 0 });
+      await nodes.trace(8);
+      nodes.failures[leader] = () => problem(503, code, { retry_after_ms: 5000 });
+      assert.match(await nodes.trace(1), new RegExp(`^${leader}[^${leader}]$`));
+      nodes.failures = {};
+      assert.notEqual(await nodes.trace(3), leader.repeat(3));
+    });
+  }
 }
 
 test("a leader without an outcome is forgotten", async (t) => {

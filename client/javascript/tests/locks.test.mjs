@@ -7,6 +7,7 @@ import {
   intercept,
   loseResponse,
   open,
+  problem,
   refusingEndpoint,
   start,
   startProxy,
@@ -40,6 +41,13 @@ test("a session takes its keys with it", async (t) => {
   await assert.rejects(client.lock("a", { session }), LeaseEndedError);
 });
 
+test("a renewal passes an overloaded node without a retry", async (t) => {
+  const session = await (await start(t)).client.session(LONG);
+  const answers = [problem(503, "overloaded"), problem(409, "conflict", { reason: "session_ended" })];
+  const client = open(t, ["a.invalid:1", "b.invalid:1"], { fetch: () => Promise.resolve(answers.shift()), retries: 0 });
+  assert.equal(await client.sessionById(session.id).renew(), false);
+});
+
 test("sessions and locks are renewed in the background, also after a failure", async (t) => {
   let [time, isDown, holder] = [0, false, "e1-1"];
   t.mock.method(performance, "now", () => time);
@@ -56,8 +64,7 @@ test("sessions and locks are renewed in the background, also after a failure", a
     if (isDown) throw new TypeError("the connection broke");
     if (path === "/keys/a" || path === "/keys/b") {
       if (written.has(path.at(-1))) return new Response("", { headers: { etag: `"${holder}"` } });
-      const problem = { status: 404, code: "key_not_found", outcome: "not_committed" };
-      return Response.json(problem, { status: 404, headers: { "content-type": "application/problem+json" } });
+      return problem(404, "key_not_found");
     }
     written.add(body?.writes?.[0].key);
     return Response.json({ session: "1e".padStart(32, "0"), outcome: "committed", versions: { a: holder, b: holder } });

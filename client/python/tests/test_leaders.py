@@ -25,7 +25,7 @@ class Nodes:
         self.calls = self.lookups = ""
 
     def client(self, kind=trandb.AsyncClient, endpoints=NODES, **options):
-        return kind(endpoints, transport=Network(self.respond), **PATIENT, **options)
+        return kind(endpoints, transport=Network(self.respond), **PATIENT | options)
 
     async def respond(self, request, forward):
         node = request.url.host[0]
@@ -126,6 +126,18 @@ async def test_failed_leader_is_avoided_although_it_reports_its_shards(clock, fa
         clock.suspend(5)
         await nodes.read(db, 8)
         assert await nodes.read(db) == "bbb"
+
+
+@pytest.mark.parametrize("code", ["overloaded", "not_ready", "shard_unavailable"])
+@pytest.mark.parametrize("leader", "abc")
+async def test_refusal_of_the_leader_costs_no_retry(leader, code):
+    nodes = Nodes(leader)
+    async with nodes.client(retries=0) as db:
+        await nodes.read(db, 8)
+        nodes.failures[leader] = problem(503, code, retry_after_ms=5000)
+        assert (await nodes.read(db, 1)).count(leader) == 1
+        nodes.failures.clear()
+        assert await nodes.read(db) != 3 * leader
 
 
 @pytest.mark.parametrize("silence", [0.1, 0.49, 0.51, 2, 5.5])

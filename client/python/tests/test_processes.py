@@ -63,6 +63,18 @@ threading.Thread(target=outlive).start()
     assert db.get("log").text == "thread atexit finalizer"
 
 
+def test_the_first_call_may_come_from_a_finalizer(server, db):
+    source = """
+class Owner:
+    def __del__(self, db=db):
+        db.put("log", "finalizer")
+
+owner = Owner()
+"""
+    output(program(server, source))
+    assert db.get("log").text == "finalizer"
+
+
 def test_greenlets_share_a_client_and_see_no_event_loop(server):
     source = """
 import asyncio

@@ -1,5 +1,6 @@
 """The addresses of an endpoint: their lookup within a time limit, and their order."""
 
+import codecs
 import math
 import socket
 from collections.abc import Callable
@@ -13,6 +14,9 @@ from .threads import start_thread
 # A lookup that outlasts its attempt serves the next attempt, if that begins within this time after the result.
 _LATE_RESULT_SECONDS = 5.0
 _AVOID_SECONDS = 60.0
+
+# `getaddrinfo` needs this codec, and cannot import it in a finalizer at the exit.
+codecs.lookup("idna")
 
 
 class Address(NamedTuple):

@@ -58,6 +58,9 @@ def _disown_all() -> None:
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_disown_all)
 
+# The first `finalize` of a process imports `atexit`, which a finalizer at the exit cannot do.
+weakref.finalize(_sockets, lambda: None).detach()
+
 
 class BlockingSocket:
     def __init__(self, connected: socket.socket, address: Address) -> None:
