@@ -55,6 +55,10 @@ impl Balancer {
         &self.all[index]
     }
 
+    pub(crate) fn index_of(&self, endpoint: &Endpoint) -> Option<usize> {
+        self.all.iter().position(|it| it == endpoint)
+    }
+
     /// Returns the index of the endpoint for the next call, without taking its turn.
     pub(crate) fn current(&self) -> usize {
         self.choose(&self.state())

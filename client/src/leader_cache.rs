@@ -49,11 +49,18 @@ struct CacheState {
     /// The leader of each shard. Empty while nothing is known, or without a cluster.
     by_shard: Vec<Option<Leader>>,
     partitioning: Partitioning,
-    /// The id of each endpoint's cluster.
-    clusters: Vec<Option<String>>,
+    /// The cluster of each endpoint.
+    clusters: Vec<Cluster>,
     contacts: HashMap<Endpoint, Contact>,
     calls_since_lookup: u32,
     looked_up_at: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Cluster {
+    id: Option<String>,
+    /// The epoch of each group. Nodes that a recovery has given up have the same id, but other epochs.
+    epochs: Vec<u64>,
 }
 
 #[derive(Debug, Clone)]
@@ -90,7 +97,7 @@ impl Contact {
 impl LeaderCache {
     pub(crate) fn new(endpoint_count: usize, uses_advertised: bool) -> Self {
         let state = Mutex::new(CacheState {
-            clusters: vec![None; endpoint_count],
+            clusters: vec![Cluster::default(); endpoint_count],
             ..CacheState::default()
         });
         Self {
@@ -161,7 +168,10 @@ impl LeaderCache {
         let reported: Vec<_> = shards.map(|group| group.leader.and_then(locate)).collect();
 
         let (known, now) = (&mut *self.state(), Instant::now());
-        known.clusters[reporter].clone_from(&status.cluster);
+        known.clusters[reporter] = Cluster {
+            id: status.cluster.clone(),
+            epochs: status.groups.iter().map(|group| group.epoch).collect(),
+        };
         known
             .contacts
             .retain(|_, it| now < it.silent_since.unwrap_or(it.answered_at) + TRIAL_INTERVAL);

@@ -163,6 +163,8 @@ impl Sender {
         let is_routed = leader.is_some();
         leader.take_if(|leader| **leader == *self.endpoints.get(endpoint));
         let mut untried = self.endpoints.len() - 1;
+        // The endpoint of a leader that has failed the first attempt. It has had its turn.
+        let mut failed_leader = None;
         let mut attempts = 0;
         // The failure of an earlier attempt that left the outcome unknown.
         let mut open = None;
@@ -203,10 +205,19 @@ impl Sender {
                 age.record_open_attempt(start);
             }
             let elsewhere = is_endpoint_failure(&failure.kind);
-            // Only the first attempt goes to the leader, which may be the only overloaded node.
             let from_leader = leader.take().filter(|_| is_leader_failure(&failure.kind));
-            if elsewhere && from_leader.is_none() {
-                endpoint = self.endpoints.fail_over(endpoint);
+            match &from_leader {
+                Some(leader) if elsewhere => {
+                    failed_leader = self.endpoints.index_of(leader);
+                    untried -= usize::from(failed_leader.is_some());
+                }
+                None if elsewhere => {
+                    endpoint = self.endpoints.fail_over(endpoint);
+                    if untried > 0 && failed_leader == Some(endpoint) {
+                        endpoint = self.endpoints.fail_over(endpoint);
+                    }
+                }
+                _ => {}
             }
             if !failures.may_go_on(effect, &failure.kind) {
                 break failure.kind;
@@ -353,10 +364,12 @@ impl Sender {
     }
 }
 
-/// Returns whether `failure` suggests that a node no longer leads. A node without an outcome may be cut off.
+/// Returns whether another node may do better than the leader. A leader without an outcome may be cut off. A leader gets
+/// all calls, so it may be the only overloaded node.
 fn is_leader_failure(failure: &Kind) -> bool {
+    let codes = [ErrorCode::OutcomeUnknown, ErrorCode::Overloaded];
     is_endpoint_failure(failure)
-        || matches!(failure, Kind::Problem(problem, _) if problem.code == ErrorCode::OutcomeUnknown.as_str())
+        || matches!(failure, Kind::Problem(problem, _) if codes.iter().any(|it| problem.code == it.as_str()))
 }
 
 /// A source of one jitter seed per retried request.

@@ -11,12 +11,16 @@ use crate::scripted::{Script, Step, delayed_problem, found, problem, respond, wr
 
 /// The report of `node` in `cluster`. The nodes 1 to 3 advertise the addresses `x`, `y` and `z`.
 fn report(cluster: &str, node: u64, leaders: &[u64]) -> Step {
+    report_in_epoch(cluster, 0, node, leaders)
+}
+
+fn report_in_epoch(cluster: &str, epoch: u64, node: u64, leaders: &[u64]) -> Step {
     let members = [(1, "x"), (2, "y"), (3, "z")].map(|(node, address)| {
         json!({"name": address, "node": node, "address": address, "peer_address": "", "zone": "",
             "state": "up", "leads": 1})
     });
     let group = |shard: Option<usize>, leader: u64| {
-        json!({"shard": shard, "epoch": 0, "role": "follower", "term": 1, "leader": leader,
+        json!({"shard": shard, "epoch": epoch, "role": "follower", "term": 1, "leader": leader,
             "voters": [1, 2, 3], "changing": false, "lag": 0, "lagging": {}, "ready": true})
     };
     let mut groups = vec![group(None, 1)];
@@ -117,6 +121,7 @@ async fn only_a_leader_that_reports_itself_in_the_current_cluster_is_used() {
         respond(403, &[], ""),
         report("main", 3, &[2]),
         report("standby", 2, &[2]),
+        report_in_epoch("main", 1, 2, &[2]),
     ] {
         let [a, _, c] = reports(&[2]);
         let it = Fixture::after_lookup([a, of_leader, c]).await;
@@ -165,11 +170,12 @@ async fn failed_leader_is_avoided_although_it_reports_its_shards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_without_an_outcome_is_forgotten() {
-    let it = Fixture::after_lookup(reports(&[2])).await;
-    let steps = vec![problem(ErrorCode::OutcomeUnknown), written()];
-    assert_eq!(it.write(0, steps).await, "ba");
-    assert_eq!(it.read(1, vec![]).await, "a");
+async fn leader_without_room_or_without_an_outcome_is_forgotten() {
+    for code in [ErrorCode::Overloaded, ErrorCode::OutcomeUnknown] {
+        let it = Fixture::after_lookup(reports(&[2])).await;
+        assert_eq!(it.write(0, vec![problem(code), written()]).await, "ba");
+        assert_eq!(it.read(1, vec![]).await, "a");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -227,17 +233,8 @@ async fn failover_passes_no_healthy_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overloaded_leader_gets_only_first_attempts() {
-    let it = Fixture::new(&ABC, identity);
-    it.read(8, reports(&[2]).into()).await;
-    let steps = vec![problem(ErrorCode::Overloaded), written()];
-    assert_eq!(it.write(0, steps).await, "ba");
-    assert_eq!(it.read(1, vec![]).await, "b");
-}
-
-#[tokio::test(start_paused = true)]
-async fn routing_keeps_the_order_of_failover() {
-    for (leader, order) in [(1, "abc"), (2, "babc"), (3, "cabc")] {
+async fn each_endpoint_gets_one_attempt_before_a_retry() {
+    for (leader, order) in [(1, "abc"), (2, "bac"), (3, "cab")] {
         let it = Fixture::after_lookup(reports(&[leader])).await;
         let steps = order.chars().map(|_| Step::NotSent).collect();
         assert_eq!(it.write(0, steps).await, order);

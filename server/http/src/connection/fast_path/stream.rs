@@ -29,6 +29,9 @@ use crate::Service;
 /// Responses per read, before the task yields to other connections.
 const RESPONSES_PER_READ: usize = 128;
 
+/// The number of responses that a pending one counts as. It may be a whole transaction that never has to wait.
+const PENDING_WEIGHT: usize = 8;
+
 /// A stream that answers simple requests and passes all others to its reader, hyper.
 #[derive(Debug)]
 pub(in crate::connection) struct FastPathStream<T, S> {
@@ -167,6 +170,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, S: Service> FastPathStream<T, S> {
                     self.last_was_simple = true;
                     *input = &input[bytes..];
                     if let Handled::Pending(mut pending) = handled {
+                        *budget = budget.saturating_sub(PENDING_WEIGHT - 1);
                         pending.wants_keep_alive = request.wants_keep_alive;
                         self.pending = Some(pending);
                         ready!(self.poll_pending(cx))?;
@@ -587,6 +591,17 @@ pub(super) mod tests {
             let length = client.read(&mut buffer).await.expect("answered");
             received += &String::from_utf8_lossy(&buffer[..length]);
         }
+    }
+
+    #[tokio::test]
+    async fn pipelined_transactions_yield_as_often_as_in_hyper() {
+        let (mut client, mut server) = connection();
+        let commit =
+            "POST /transactions HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\n\r\n";
+        let requests = commit.repeat(20);
+        client.write_all(requests.as_bytes()).await.expect("sent");
+        assert_eq!(read(&mut server), None);
+        assert_eq!(server.leftover.len(), (20 - 16) * commit.len());
     }
 
     #[test]
