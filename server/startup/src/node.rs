@@ -124,10 +124,11 @@ pub fn exit_error(
         ),
         ExitReason::Overtaken => anyhow!(
             "{name} has survived a recovery, but the dead nodes have returned and run without it. Each side may \
-             have writes that the other lacks, and both keep their data until you choose. To keep this node's data, \
-             stop the nodes that have returned, delete the line `overtaken` from the file FORMAT in this data \
-             directory, and start this server before them. Give up this node's data only if `trandb cluster status` \
-             at those nodes shows a leader for every group: then {start_empty}"
+             have writes that the other lacks, and both keep their data until you choose. The returned node may \
+             also be an earlier survivor that you have given up. To keep this node's data, stop the nodes that \
+             have returned, delete the line `overtaken` from the file FORMAT in this data directory, and start this \
+             server before them. Give up this node's data only if those nodes have the data that you want, and \
+             `trandb cluster status` there shows a leader for every group: then {start_empty}"
         ),
         ExitReason::UnsupportedProtocol(version) if version < SUPPORTED.oldest => anyhow!(
             "other nodes use protocol version {version}, and this release needs at least {}: first upgrade all nodes \

@@ -35,7 +35,10 @@ pub trait Disk: Send + Sync + 'static {
     /// Renames a file within its folder. Replaces an existing one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Deletes a file.
+    /// Gives a file the second name `to`, which must be free. Not every file system has such hard links.
+    fn link(&self, from: &str, to: &str) -> io::Result<()>;
+
+    /// Deletes a name of a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Returns the sorted names in a folder; `""` is the disk's own.

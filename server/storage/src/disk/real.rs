@@ -72,6 +72,10 @@ impl Disk for RealDisk {
         fs::rename(self.full(from), self.full(to))
     }
 
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        fs::hard_link(self.full(from), self.full(to))
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         fs::remove_file(self.full(name))
     }

@@ -370,12 +370,24 @@ impl Disk for SimulatedDisk {
         })
     }
 
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut state = self.lock();
+        state.running(state.boot)?;
+        let id = state.find(from)?;
+        let (folder, name) = split(to);
+        state.change(folder, |entries| {
+            entries.insert(name.to_owned(), id);
+        })
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.lock();
         state.running(state.boot)?;
         let id = state.find(name)?;
-        let size = state.files[&id].cache.len() as u64;
-        state.free_bytes += size;
+        let all = state.folders.values().flat_map(|it| it.entries.values());
+        if all.filter(|it| **it == id).count() == 1 {
+            state.free_bytes += state.files[&id].cache.len() as u64;
+        }
         let (folder, name) = split(name);
         state.change(folder, |entries| {
             entries.remove(name);

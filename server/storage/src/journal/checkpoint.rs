@@ -1,4 +1,6 @@
 //! Checkpoints: copies of a data directory that is in use. Each is a data directory of its own.
+//!
+//! A snapshot never changes, so a checkpoint shares it by a hard link. A segment is reused, so it must be copied.
 
 use std::{io, sync::Arc};
 
@@ -25,7 +27,7 @@ pub struct Checkpoint {
 struct Part {
     /// The name of its copy.
     name: String,
-    /// Set for a file that may be replaced meanwhile.
+    /// Set for a snapshot, which may be deleted meanwhile.
     opened: Option<Box<dyn DiskFile>>,
     bytes: u64,
 }
@@ -72,25 +74,16 @@ impl Checkpoint {
         Ok(checkpoint)
     }
 
-    /// Copies the files into `checkpoints/<number>`, and returns the path of that folder. Blocks for the disk.
+    /// Puts the files into `checkpoints/<number>`, and returns the path of that folder. Blocks for the disk.
     ///
     /// # Errors
     ///
-    /// The disk fails, or the copy would take more than half of its free space.
+    /// The disk fails, or the copies would take more than half of its free space.
     pub fn write(self) -> io::Result<String> {
         let disk = self.shared.disk();
         let folder = next_folder(disk)?;
         clear(disk, &folder)?;
-        let needed = 2 * self.parts.iter().map(|part| part.bytes).sum::<u64>();
-        if needed > disk.free_bytes()? {
-            let message = format!("less than {} MiB are free", needed.div_ceil(1 << 20));
-            return Err(io::Error::new(io::ErrorKind::StorageFull, message));
-        }
-        if let Err(error) = self
-            .parts
-            .iter()
-            .try_for_each(|part| part.copy(disk, &folder))
-        {
+        if let Err(error) = self.add_parts(disk, &folder) {
             // Otherwise the next checkpoint deletes the files.
             let _ = clear(disk, &folder);
             return Err(error);
@@ -110,6 +103,17 @@ impl Checkpoint {
             disk.sync_dir(outer)?;
         }
         Ok(disk.path(&folder))
+    }
+
+    fn add_parts(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
+        let unlinked = self.parts.iter().filter(|part| !part.link(disk, folder));
+        let unlinked: Vec<_> = unlinked.collect();
+        let needed = 2 * unlinked.iter().map(|part| part.bytes).sum::<u64>();
+        if needed > disk.free_bytes()? {
+            let message = format!("less than {} MiB are free", needed.div_ceil(1 << 20));
+            return Err(io::Error::new(io::ErrorKind::StorageFull, message));
+        }
+        unlinked.iter().try_for_each(|part| part.copy(disk, folder))
     }
 }
 
@@ -134,6 +138,12 @@ impl Part {
             opened: None,
             bytes,
         }
+    }
+
+    /// Returns whether `folder` now shares the file.
+    fn link(&self, disk: &dyn Disk, folder: &str) -> bool {
+        let target = format!("{folder}/{}", self.name);
+        self.opened.is_some() && disk.link(&self.name, &target).is_ok()
     }
 
     fn copy(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -246,4 +246,26 @@ async fn measure_group_commit() {
         );
         journal.close().await.expect("a working disk");
     }
+}
+
+#[test]
+fn checkpoint_shares_a_snapshot_and_outlasts_it() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = DataDir::open(folder.path()).expect("a new directory");
+    let (journal, _) = Journal::open(&directory, options(Fsync::Always)).expect("a new journal");
+    let take_snapshot = || {
+        let snapshot = journal.begin_snapshot(StreamId(1), journal.end());
+        snapshot.and_then(SnapshotWriter::finish).expect("space");
+    };
+    take_snapshot();
+    let checkpoint = journal.begin_checkpoint().expect("no fault");
+    let kept = Path::new(&checkpoint.write().expect("space")).join("snapshots/1-0.snapshot");
+    let (content, names) = (fs::read(&kept).expect("kept"), || {
+        fs::metadata(&kept).expect("kept").nlink()
+    });
+    assert_eq!(names(), 2);
+
+    journal.append(StreamId(1), b"record");
+    take_snapshot();
+    assert_eq!((fs::read(&kept).expect("kept"), names()), (content, 1));
 }

@@ -245,6 +245,7 @@ impl Disk for BlockingDisk {
         path(name: &str) -> String;
         create_dir(name: &str) -> io::Result<()>;
         rename(from: &str, to: &str) -> io::Result<()>;
+        link(from: &str, to: &str) -> io::Result<()>;
         remove(name: &str) -> io::Result<()>;
         list(folder: &str) -> io::Result<Vec<String>>;
         sync_dir(folder: &str) -> io::Result<()>;
