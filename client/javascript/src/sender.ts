@@ -135,8 +135,7 @@ export class Sender {
     let isOpen = false;
     let wasSlow = false;
     for (let retry = 0;;) {
-      const leader = failed.length === 0 ? this.#findLeader(call.key) : undefined;
-      const endpoint = endpoints.choose(tried, leader);
+      const endpoint = endpoints.choose(tried, failed.length === 0 ? this.#findLeader(call.key) : undefined);
       // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
       const share = failed.length > 0 && untried > 0 ? 0.5 : 1;
       const silenceMs = Math.min(attemptTimeoutMs, (deadline - now()) * share);
@@ -160,10 +159,8 @@ export class Sender {
         this.#recordResponse(endpoint, call.key);
         break;
       }
-      // A healthy node reports an unknown outcome if its leader dies, so later calls do not avoid that node.
-      // A leader gets all calls, so it may be the only overloaded node. A renewal has no time to wait for such a node.
-      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown" ||
-        (problem?.code === "overloaded" && (endpoint === leader || call.priority === "high"));
+      // A healthy node may lose its leader, or be busy for a moment, so later calls do not avoid that node.
+      const failsOver = blamesEndpoint || problem?.code === "outcome_unknown" || problem?.code === "overloaded";
       if (failsOver) this.#leaders?.forget(endpoint);
       if (failsOver && tried.push(endpoint) === settings.endpoints.length) tried.shift();
       if (!failsOver || untried-- <= 0) {

@@ -140,6 +140,16 @@ async def test_refusal_of_the_leader_costs_no_retry(leader, code):
         assert await nodes.read(db) != 3 * leader
 
 
+async def test_retries_return_to_an_overloaded_leader():
+    nodes = Nodes("b")
+    async with nodes.client(retries=trandb.Retries(count=3, min_delay=0, max_delay=0)) as db:
+        await nodes.read(db, 8)
+        nodes.calls, nodes.failures = "", dict.fromkeys("abc", problem(503, "overloaded"))
+        with pytest.raises(trandb.UnavailableError):
+            await db.get("k")
+        assert sorted(nodes.calls) == list("aabbcc")
+
+
 @pytest.mark.parametrize("silence", [0.1, 0.49, 0.51, 2, 5.5])
 async def test_silent_leader_gets_calls_for_half_a_second(clock, silence):
     nodes = Nodes("b")

@@ -183,8 +183,8 @@ class Failure(Exception):
 
     @property
     def fails_over(self) -> bool:
-        """Whether the next endpoint is tried at once. A healthy node reports an unknown outcome if its leader dies."""
-        return self.blames_endpoint or self.problem.get("code") == "outcome_unknown"
+        """Whether the next endpoint is tried at once. A healthy node may lose its leader, or be busy for a moment."""
+        return self.blames_endpoint or self.problem.get("code") in ("outcome_unknown", "overloaded")
 
     def name_subject(self, request: Request) -> None:
         """Adds the key or the prefix that the server's refusal concerns. The server names at most its place."""

@@ -276,9 +276,7 @@ class Sender:
                 last.is_transient = len(unfit) < len(settings.endpoints)
             if last.blames_endpoint:
                 balancer.note_failure(endpoint)
-            # A leader gets all calls, so it may be the only overloaded node.
-            fails_over = last.fails_over or (endpoint is leader and last.problem.get("code") == "overloaded")
-            if fails_over:
+            if last.fails_over:
                 failed.add(endpoint)
                 self._leaders.forget(endpoint)
             elif key:
@@ -287,7 +285,7 @@ class Sender:
                 continue
             if not last.is_transient or (last.is_open and effect is Effect.WRITE):
                 break
-            if not fails_over or len(failed) == len(settings.endpoints):
+            if not last.fails_over or len(failed) == len(settings.endpoints):
                 delay = next(delays, None)
                 if delay is None or now() + delay + last.retry_after >= attempts.limit(deadline):
                     break
