@@ -46,6 +46,12 @@ impl TimelinePoint {
     pub fn has_recovery(self) -> bool {
         self != Self::default()
     }
+
+    /// Orders all points. Among those of diverged nodes the order is arbitrary.
+    pub(crate) fn rank(self) -> impl Ord {
+        let timeline = self.timeline;
+        (self.epoch, timeline.members_epoch, timeline.survivor)
+    }
 }
 
 /// All recoveries that a node knows.

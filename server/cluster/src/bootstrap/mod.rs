@@ -80,8 +80,9 @@ use trandb_engine::LogTime;
 
 use crate::{
     cluster_map::Registration,
-    ids::{ClusterId, Epoch, GroupId, NodeId},
+    ids::{ClusterId, GroupId, NodeId},
     node_health::{HealthReport, NodeHealth, Obstacles, Transfer},
+    timeline::TimelinePoint,
 };
 
 mod bootstrapper;
@@ -191,9 +192,9 @@ pub enum BootstrapResponse {
         BTreeMap<GroupId, Transfer>,
         Option<u64>,
     ),
-    /// To `Identify`: the receiver is starting from a directory with this epoch of the cluster. An earlier release cannot
+    /// To `Identify`: the receiver is starting from a directory with this latest recovery. An earlier release cannot
     /// read it, which has the effect of `TryAgain`.
-    Restarting(Epoch),
+    Restarting(TimelinePoint),
 }
 
 /// A node that belongs to no cluster yet.

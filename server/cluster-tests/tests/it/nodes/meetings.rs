@@ -39,11 +39,12 @@ enum Step {
 }
 
 impl Step {
-    /// Draws some steps in any order, and then the meeting.
+    /// Draws some steps in any order, the meeting, and perhaps a removal after it.
     fn draw_all(random: &mut fastrand::Rng) -> Vec<Self> {
+        let removed_early = random.usize(..2);
         let mut steps = vec![
             Self::ReplaceSurvivor,
-            Self::Remove(DEAD[random.usize(..2)]),
+            Self::Remove(DEAD[removed_early]),
             Self::CrashDeadNodes,
             Self::Restart(random.usize(..3)),
             Self::FillDisks,
@@ -51,6 +52,7 @@ impl Step {
         steps.retain(|_| random.bool());
         random.shuffle(&mut steps);
         steps.push(Self::Meet);
+        steps.extend(random.bool().then(|| Self::Remove(DEAD[1 - removed_early])));
         steps
     }
 
@@ -145,7 +147,7 @@ async fn every_acknowledged_write_stays_on_a_disk() {
         let mut cluster = split(cluster.on_disks(fsync)).await;
 
         let mut acknowledged = Vec::new();
-        for (round, step) in steps.into_iter().enumerate() {
+        for (round, step) in steps.iter().enumerate() {
             step.take(&mut cluster).await;
             acknowledged.extend(write_everywhere(&cluster, round).await);
             // A power cut may lose the last second under lazy syncs.
@@ -156,6 +158,12 @@ async fn every_acknowledged_write_stays_on_a_disk() {
         assert_eq!(served, value("recovered"));
         for at in DEAD {
             assert_no_foreign_replica(&cluster, at);
+        }
+        for step in steps {
+            if let Step::Remove(at) = step {
+                let has_ended = || cluster.exit_reason(at).is_some();
+                within(20, "a removed node ends", has_ended).await;
+            }
         }
         cluster.crash(&(0..cluster.machines.len()).collect::<Vec<_>>());
         set_free_bytes(&cluster, 1 << 30);
@@ -230,9 +238,14 @@ async fn failed_checkpoint_shows_in_the_status_until_the_disk_has_room() {
 /// A silent seed draws each start out, so that the starts overlap at every stage.
 #[tokio::test(start_paused = true)]
 async fn only_one_side_starts_after_a_power_cut() {
-    for lead_ms in (-2_500_i64..=2_500).step_by(500) {
+    let leads = (-2_500_i64..=2_500).step_by(500);
+    for (lead_ms, has_diverged) in leads.flat_map(|lead| [(lead, false), (lead, true)]) {
+        println!("the survivor leads by {lead_ms} ms; diverged: {has_diverged}");
         let mut cluster = split(Cluster::new(3).on_disks(Fsync::Always)).await;
         let recovered = cluster.node(SURVIVOR).stored_epoch(SHARD);
+        if has_diverged {
+            Step::GiveUpSurvivor.take(&mut cluster).await;
+        }
         cluster.crash(&[0, 1, 2]);
         let _silent = cluster.network.plug(3, "silent:8081");
         cluster = cluster.with(|config| config.seeds.push("silent:8081".to_owned()));
@@ -245,14 +258,16 @@ async fn only_one_side_starts_after_a_power_cut() {
         sleep(Duration::from_millis(lead_ms.unsigned_abs())).await;
         cluster.start_all();
         let epoch = |at| cluster.node(at).map().map(|map| map.shard_epoch(SHARD));
-        within(15, "the dead nodes start", || {
-            DEAD.iter().all(|at| epoch(*at).is_some())
+        let is_overtaken = |at| cluster.exit_reason(at) == Some(ExitReason::Overtaken);
+        within(15, "the dead nodes start or exit", || {
+            (DEAD.iter()).all(|at| epoch(*at).is_some() || is_overtaken(*at))
         })
         .await;
-        if DEAD.iter().all(|at| epoch(*at) < recovered) {
-            sleep(Duration::from_secs(5)).await;
-            let reason = cluster.exit_reason(SURVIVOR);
-            assert_eq!(reason, Some(ExitReason::Overtaken), "{lead_ms} ms");
+        if DEAD.into_iter().any(is_overtaken) {
+            assert!(has_diverged);
+            assert_eq!(cluster.read(SURVIVOR, "k").await.value, value("recovered"));
+        } else if DEAD.iter().all(|at| epoch(*at) < recovered) {
+            within(5, "the survivor exits", || is_overtaken(SURVIVOR)).await;
         } else {
             assert_eq!(cluster.read(1, "k").await.value, value("recovered"));
         }

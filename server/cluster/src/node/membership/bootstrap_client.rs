@@ -14,15 +14,16 @@ use crate::{
     node::disk::NodeDisk,
     node_health::NodeHealth,
     peer::Peers,
+    timeline::TimelinePoint,
     transport::{Address, Request, Transport as _},
 };
 
 /// Sends bootstrap requests as the current incarnation of this node.
 pub(crate) struct BootstrapClient {
     pub(crate) info: NodeInfo,
-    /// The flag of the [start lock](super::start_lock): the stored epoch of the cluster, while the flag is raised.
-    pub(super) start_flag: watch::Sender<Option<Epoch>>,
-    peers: Arc<Peers>,
+    /// The flag of the [start lock](super::start_lock): the latest stored recovery, while the flag is raised.
+    pub(super) start_flag: watch::Sender<Option<TimelinePoint>>,
+    pub(super) peers: Arc<Peers>,
     bootstrapper: Mutex<Bootstrapper>,
     disk: Option<Arc<NodeDisk>>,
 }
@@ -70,31 +71,7 @@ impl BootstrapClient {
         request: &BootstrapRequest,
     ) -> Option<BootstrapResponse> {
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        self.send_until(addr, request, deadline).await
-    }
-
-    async fn send_until(
-        &self,
-        addr: &str,
-        request: &BootstrapRequest,
-        deadline: Instant,
-    ) -> Option<BootstrapResponse> {
-        let to = Address {
-            node: NodeId::NONE,
-            addr: addr.to_owned(),
-        };
-        let request = Request {
-            group: GroupId::BOOTSTRAP,
-            epoch: Epoch::FIRST,
-            body: encode(request),
-        };
-        match self.peers.call(&to, request, deadline).await {
-            Ok(response) => decode(&response),
-            Err(error) => {
-                tracing::debug!(addr, %error, "no response");
-                None
-            }
-        }
+        send_over(&self.peers, addr, request, deadline).await
     }
 
     /// The request that asks another node for its state, and for the owner of this node's name.
@@ -119,7 +96,7 @@ impl BootstrapClient {
     pub(crate) async fn is_reachable(&self, incarnation: IncarnationId, addr: &str) -> bool {
         let request = self.discover_request();
         let deadline = Instant::now() + REACHABILITY_TIMEOUT;
-        match self.send_until(addr, &request, deadline).await {
+        match send_over(&self.peers, addr, &request, deadline).await {
             Some(BootstrapResponse::Unjoined(node)) => node.member.incarnation == incarnation,
             Some(BootstrapResponse::Member {
                 incarnation: theirs,
@@ -139,7 +116,7 @@ impl BootstrapClient {
         };
         let deadline = Instant::now() + REACHABILITY_TIMEOUT;
         matches!(
-            self.send_until(&at.addr, &request, deadline).await,
+            send_over(&self.peers, &at.addr, &request, deadline).await,
             Some(BootstrapResponse::Member { name: theirs, name_owner, .. })
                 if theirs == name && name_owner == Some(at.node)
         )
@@ -160,6 +137,31 @@ impl BootstrapClient {
             (!is_reachable).then_some(member)
         });
         join_all(checked).await.into_iter().flatten().collect()
+    }
+}
+
+/// Sends a request over `peers` to the node at `addr`. Returns `None` without a response.
+pub(super) async fn send_over(
+    peers: &Peers,
+    addr: &str,
+    request: &BootstrapRequest,
+    deadline: Instant,
+) -> Option<BootstrapResponse> {
+    let to = Address {
+        node: NodeId::NONE,
+        addr: addr.to_owned(),
+    };
+    let request = Request {
+        group: GroupId::BOOTSTRAP,
+        epoch: Epoch::FIRST,
+        body: encode(request),
+    };
+    match peers.call(&to, request, deadline).await {
+        Ok(response) => decode(&response),
+        Err(error) => {
+            tracing::debug!(addr, %error, "no response");
+            None
+        }
     }
 }
 

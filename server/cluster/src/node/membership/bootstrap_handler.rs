@@ -89,7 +89,7 @@ impl BootstrapHandler {
                 None => BootstrapResponse::TryAgain,
             },
             BootstrapRequest::Identify => match (groups, *self.client.start_flag.borrow()) {
-                (_, Some(epoch)) => BootstrapResponse::Restarting(epoch),
+                (_, Some(point)) => BootstrapResponse::Restarting(point),
                 (Some(groups), None) => BootstrapResponse::Identity(groups.node),
                 (None, None) => BootstrapResponse::TryAgain,
             },

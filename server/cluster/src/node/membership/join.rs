@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use tokio::time::sleep;
 use trandb_database::{clock::Clock, protocol::SUPPORTED};
 
@@ -19,7 +19,7 @@ use crate::{
         BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
     },
     cluster_map::{ClusterMap, Registration},
-    ids::{Epoch, NodeId},
+    ids::NodeId,
     limits::REGISTER_ATTEMPTS_MAX,
     node::{
         config::Config,
@@ -94,13 +94,15 @@ impl Joiner {
         None
     }
 
-    /// Finds the peers of a member that has restarted with its data, and takes the start lock among them.
+    /// Finds the peers of a member that has restarted with its data, and takes the start lock.
     async fn rejoin(&self, plan: BootstrapPlan, node: NodeId) -> Result<Joined, ExitReason> {
-        let epoch = self.stored_map.as_ref().map(ClusterMap::cluster_epoch);
-        let lock = StartLock::request(Arc::clone(&self.client), epoch.unwrap_or(Epoch::FIRST));
+        let lock = StartLock::request(Arc::clone(&self.client));
+        let addresses = self.known_addresses();
         loop {
-            let responders = self.check_peers(&plan).await?;
-            if lock.acquire(&responders).await {
+            // Both at once, so that a silent peer delays the start only once.
+            let acquired = async { Ok(lock.acquire(&addresses).await) };
+            let (responders, is_acquired) = try_join(self.check_peers(&plan), acquired).await?;
+            if is_acquired {
                 return Ok(Joined {
                     plan,
                     node,

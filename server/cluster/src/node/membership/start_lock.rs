@@ -4,19 +4,21 @@
 //! other side, and both would serve clients.
 //!
 //! The lock is Lamport's one-bit algorithm ("The Mutual Exclusion Problem", part II). A node raises its flag, and waits
-//! until no peer shows a flag with another epoch. It lowers its flag while a peer shows a later epoch.
+//! until no peer shows a flag with another recovery. It lowers its flag while a peer shows a later one.
 //!
 //! Tests: `nodes/meetings.rs` of `cluster-tests`.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::bootstrap_client::BootstrapClient;
+use super::bootstrap_client::{BootstrapClient, send_over};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
-    ids::Epoch,
+    limits::PEER_REQUEST_TIMEOUT,
+    peer::Peers,
+    timeline::TimelinePoint,
 };
 
 /// Time between two looks at the flags of the peers.
@@ -28,47 +30,58 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// One node's part in the lock. Dropping it lowers the flag.
 pub(crate) struct StartLock {
     client: Arc<BootstrapClient>,
-    /// The epoch of the cluster in the node's directory.
-    epoch: Epoch,
+    /// The latest recovery in the node's directory.
+    point: TimelinePoint,
     deadline: Instant,
 }
 
 impl StartLock {
     /// Raises the flag.
-    pub(crate) fn request(client: Arc<BootstrapClient>, epoch: Epoch) -> Self {
-        client.start_flag.send_replace(Some(epoch));
+    pub(crate) fn request(client: Arc<BootstrapClient>) -> Self {
+        let point = client.peers.identity().history().present;
+        client.start_flag.send_replace(Some(point));
         Self {
             client,
-            epoch,
+            point,
             deadline: Instant::now() + WAIT_MAX,
         }
     }
 
-    /// Waits for the `peers` that have responded since the flag was raised. Returns `false` if the flag was lowered
-    /// meanwhile: the caller must then look for peers again.
-    pub(crate) async fn acquire(&self, peers: &[String]) -> bool {
+    /// Waits for the nodes at `addresses`. Returns `false` if the flag was lowered meanwhile: the caller must then
+    /// begin again.
+    pub(crate) async fn acquire(&self, addresses: &BTreeSet<String>) -> bool {
+        // A diverged node would refuse a call that names this node's recoveries.
+        let peers = self.client.peers.without_history();
         let (flag, mut has_yielded) = (&self.client.start_flag, false);
-        while let Some(rival) = self.find_rival(peers).await {
-            if rival > self.epoch {
+        // A node that raises its flag after this look will see the flag of this node.
+        let mut rivals = self.find_rivals(&peers, addresses).await;
+        while !rivals.is_empty() && Instant::now() < self.deadline {
+            if (rivals.iter()).any(|(_, theirs)| theirs.rank() > self.point.rank()) {
                 has_yielded = true;
                 flag.send_replace(None);
             }
             sleep(POLL_INTERVAL).await;
+            let addresses = rivals.into_iter().map(|(addr, _)| addr).collect();
+            rivals = self.find_rivals(&peers, &addresses).await;
         }
-        flag.send_replace(Some(self.epoch));
+        flag.send_replace(Some(self.point));
         !has_yielded
     }
 
-    /// Returns the latest other epoch among the flags of `peers`; `None` after the deadline.
-    async fn find_rival(&self, peers: &[String]) -> Option<Epoch> {
-        let flags = peers.iter().map(async |addr| {
-            match self.client.send(addr, &BootstrapRequest::Identify).await? {
-                BootstrapResponse::Restarting(epoch) if epoch != self.epoch => Some(epoch),
+    /// Returns the addresses and the flags of the nodes that show another recovery.
+    async fn find_rivals(
+        &self,
+        peers: &Peers,
+        addresses: &BTreeSet<String>,
+    ) -> Vec<(String, TimelinePoint)> {
+        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+        let flags = addresses.iter().map(async |addr| {
+            match send_over(peers, addr, &BootstrapRequest::Identify, deadline).await? {
+                BootstrapResponse::Restarting(it) if it != self.point => Some((addr.clone(), it)),
                 _ => None,
             }
         });
-        let latest = join_all(flags).await.into_iter().flatten().max();
-        latest.filter(|_| Instant::now() < self.deadline)
+        join_all(flags).await.into_iter().flatten().collect()
     }
 }
 

@@ -52,6 +52,8 @@ pub(crate) struct Checkpoints(watch::Sender<State>);
 struct State {
     /// The replicas in the latest checkpoint.
     kept: Vec<LogEnd>,
+    /// The replicas that would be discarded if a checkpoint had them.
+    waiting: Vec<LogEnd>,
     is_writing: bool,
     /// Set if the latest attempt has failed.
     failure: Option<Failure>,
@@ -74,6 +76,9 @@ impl Checkpoints {
         all: impl FnOnce() -> Vec<LogEnd>,
     ) -> bool {
         let must_write = self.0.send_if_modified(|state| {
+            if !state.kept.contains(&replica) && !state.waiting.contains(&replica) {
+                state.waiting.push(replica);
+            }
             let is_due = (state.failure.as_ref()).is_none_or(|it| it.retry_at <= Instant::now());
             let must_write = is_due && !state.is_writing && !state.kept.contains(&replica);
             state.is_writing |= must_write;
@@ -86,6 +91,12 @@ impl Checkpoints {
         let mut changes = self.0.subscribe();
         let state = changes.wait_for(|state| !state.is_writing).await;
         state.is_ok_and(|state| state.kept.contains(&replica))
+    }
+
+    /// Whether `replica` stays only because its checkpoint has failed.
+    pub(crate) fn has_failed_for(&self, replica: LogEnd) -> bool {
+        let state = self.0.borrow();
+        state.failure.is_some() && state.waiting.contains(&replica)
     }
 
     /// The shard whose checkpoint has failed last, with a message for the operator.
@@ -110,6 +121,7 @@ async fn write(
         match written {
             Ok(path) => {
                 state.kept = replicas;
+                state.waiting.clear();
                 tracing::warn!(
                     path,
                     "kept a checkpoint of the data that a recovery replaces: delete it unless you miss writes"

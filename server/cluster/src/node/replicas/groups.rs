@@ -152,6 +152,11 @@ impl Groups {
             || self.checkpoints.keep(store.journal(), end, all).await
     }
 
+    /// Whether `outdated` stays only because its checkpoint has failed.
+    pub(crate) fn lacks_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) -> bool {
+        LogEnd::of(outdated).is_some_and(|end| self.checkpoints.has_failed_for(end))
+    }
+
     /// A shard whose copy this node cannot store, with the cause.
     pub(crate) fn failed_copy(&self) -> Option<(ShardId, String)> {
         let is_outdated = |shard| {

@@ -106,11 +106,15 @@ impl ReplicaRetirement {
 
 /// Whether no group needs this evicted node any more: it holds no shard and is no member of the
 /// members group. If it exited earlier, its groups could lack its votes forever.
+///
+/// An outdated replica without a checkpoint stays in the data directory, and so do those of a disowned node.
 pub(crate) async fn may_exit(groups: &Groups, peers: &Peers) -> bool {
     let has_current = groups
         .shards()
         .any(|(_, it)| it.current_replica().is_some());
-    if has_current || (groups.replicas().next().is_some() && !groups.is_disowned()) {
+    let keeps_the_rest =
+        groups.is_disowned() || groups.replicas().all(|it| groups.lacks_checkpoint(&it));
+    if has_current || !keeps_the_rest {
         return false;
     }
     let removed = removal_epoch(peers, groups.other_members(), MembershipQuery::Members).await;
