@@ -208,7 +208,10 @@ fn node_config(
         memory_limit: scenario.setup.memory_bytes_max,
         // In half of the runs an isolated node is soon considered dead.
         dead_after: Duration::from_secs(if scenario.setup.epoch % 2 == 0 { 3 } else { 30 }),
-        recovery: RecoveryMode::Manual,
+        recovery: match scenario.setup.epoch % 5 {
+            3 | 4 => RecoveryMode::Auto,
+            _ => RecoveryMode::Manual,
+        },
         settings: group::Settings {
             read_lease: scenario.setup.epoch % 3 == 0,
             ceiling,

@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::future::try_join;
 use tokio::sync::watch;
-use trandb_cluster::node::Node;
+use trandb_cluster::{ids::Epoch, node::Node};
 use trandb_database::memory::MemoryBudget;
 use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
@@ -248,9 +248,12 @@ impl Simulation<'_> {
             |run| run.clients.lock().final_state.is_none().then(String::new),
         )?;
         self.wait_for_convergence("the nodes diverged after the faults had ended")?;
-        self.newest_map()
-            .iter()
-            .try_for_each(round_trips::check_map)?;
+        if let Some(map) = self.newest_map() {
+            round_trips::check_map(&map)?;
+            if self.context.plan.deployment.is_none() && map.cluster_epoch() > Epoch::FIRST {
+                return Err("a shard was recovered, although it had a majority".to_owned());
+            }
+        }
         Ok(self.clients.lock().final_state.take().unwrap_or_default())
     }
 

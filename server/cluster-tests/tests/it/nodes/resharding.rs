@@ -19,7 +19,10 @@ use super::{
     databases::{NodeDatabase, put_key},
     sessions::{LONG_TTL, SHORT_TTL, Session},
 };
-use trandb_cluster::node::AdminError;
+use trandb_cluster::{
+    ids::Epoch,
+    node::{AdminError, RecoveryMode},
+};
 
 const KEYS: usize = 40;
 
@@ -556,12 +559,36 @@ async fn partial_copy_needs_the_consent_to_a_loss() {
     assert_eq!(cluster.recover(2, &[0, 1]).await, Err(refusal));
 }
 
+/// A far node draws each round of summaries out, so that new shards are founded in the middle of rounds.
+#[tokio::test(start_paused = true)]
+async fn no_recovery_takes_a_new_shard_for_a_lost_one() {
+    let near = [0, 2];
+    let mut cluster = Cluster::new(3).with(|config| config.recovery = RecoveryMode::Auto);
+    cluster.network.move_away(1);
+    cluster.start_all();
+    within(30, "a cluster", || {
+        near.iter().all(|at| cluster.is_ready(*at))
+    })
+    .await;
+    assert_eq!(cluster.reshard(0, 32).await, Ok(()));
+    let operators = (0..24).map(async |number| {
+        sleep(Duration::from_millis(70) * number).await;
+        while cluster.shards(0) < 32 {
+            let recovered = cluster.recover(number as usize % 3, &[]).await;
+            assert_eq!(recovered.unwrap_or_default(), []);
+        }
+    });
+    join_all(operators).await;
+    cluster.await_shards(&near, 32).await;
+    let groups = cluster.status(0).groups;
+    assert!(groups.iter().all(|it| it.epoch == Epoch::FIRST));
+}
+
 /// The members group keeps its majority, and empty nodes replace the two replicas that have the whole copy.
 #[tokio::test(start_paused = true)]
 async fn automatic_recovery_takes_no_partial_copy_at_a_held_version() {
     let cluster = Cluster::new(5).with(|config| {
-        (config.cluster.protocol, config.recovery) =
-            (SUPPORTED.oldest, trandb_cluster::node::RecoveryMode::Auto);
+        (config.cluster.protocol, config.recovery) = (SUPPORTED.oldest, RecoveryMode::Auto);
     });
     let mut cluster = cluster.run().await;
     for number in 0..48 {
@@ -587,7 +614,7 @@ async fn automatic_recovery_takes_no_partial_copy_at_a_held_version() {
     cluster.start_all();
     throughout(15, "the child is not recovered", || {
         let map = cluster.node(survivor).map().expect("a member");
-        map.shard_epoch(child) == trandb_cluster::ids::Epoch::FIRST
+        map.shard_epoch(child) == Epoch::FIRST
     })
     .await;
 }

@@ -15,7 +15,7 @@ use super::{
     inquiries::fetch_map,
     quorum_loss::{
         ReplicaSummary, Survivors, choose_survivor, find_node, find_survivors, find_unaccounted,
-        next_epoch,
+        is_steady, next_epoch,
     },
     summaries::{collect_summaries, is_outdated, summaries_of_group},
 };
@@ -87,11 +87,13 @@ pub(in crate::node) async fn recover(
         may_start_empty,
         deadline,
         recovered: Vec::new(),
+        last_round: BTreeMap::new(),
     };
     let members = groups.map(ClusterMap::node_ids);
     // A group that has just lost its majority still reports an active leader, and would be skipped.
     sleep(IN_FLIGHT_ALLOWANCE + LEADER_CONTACT_TIMEOUT).await;
     let summaries = collect_summaries(groups, peers).await;
+    recovery.last_round.clone_from(&summaries);
     if let Some(alive) = recovery
         .dead
         .iter()
@@ -142,9 +144,40 @@ struct ManualRecovery<'a> {
     may_start_empty: &'a [ShardId],
     deadline: Instant,
     recovered: Vec<RecoveredGroup>,
+    /// The summaries that were collected last.
+    last_round: BTreeMap<NodeId, Vec<ReplicaSummary>>,
 }
 
 impl ManualRecovery<'_> {
+    /// Collects summaries until each shard that seems lost is [steady](is_steady). A single round could miss the
+    /// replicas of a new shard, or of one that moves.
+    async fn collect_steady_summaries(
+        &mut self,
+    ) -> Result<BTreeMap<NodeId, Vec<ReplicaSummary>>, AdminError> {
+        loop {
+            let round = collect_summaries(self.groups, self.peers).await;
+            let last_round = std::mem::replace(&mut self.last_round, round.clone());
+            let is_certain = |map: &ClusterMap, shard| {
+                let group = GroupId::of_shard(shard);
+                let [earlier, later] =
+                    [&last_round, &round].map(|round| summaries_of_group(round, group));
+                let is_lost = |placement| {
+                    find_survivors(placement, map.shard_origin(shard), &later)
+                        != Survivors::Sufficient
+                };
+                is_steady([&earlier, &later])
+                    || !map.recoverable_placement(shard).is_some_and(is_lost)
+            };
+            let mut shards = self.groups.shards().map(|(shard, _)| shard);
+            if self.groups.map(|map| shards.all(|it| is_certain(map, it))) {
+                return Ok(round);
+            }
+            if Instant::now() >= self.deadline {
+                return Err(AdminError::Unknown);
+            }
+        }
+    }
+
     async fn recover_members_group(
         &mut self,
         of_all_groups: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
@@ -282,7 +315,7 @@ impl ManualRecovery<'_> {
             {
                 return Ok(());
             }
-            let summaries = collect_summaries(self.groups, self.peers).await;
+            let summaries = self.collect_steady_summaries().await?;
             for (shard, _) in self.groups.shards() {
                 if self.groups.map(|map| map.shard_epoch(shard).is_inherited()) {
                     let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
@@ -296,7 +329,7 @@ impl ManualRecovery<'_> {
 
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
-        let summaries = collect_summaries(self.groups, self.peers).await;
+        let summaries = self.collect_steady_summaries().await?;
         if is_outdated(self.groups, &summaries) {
             return Err(AdminError::Unknown);
         }

@@ -150,6 +150,30 @@ fn is_blocked_by_abstentions(
         && !current().any(|replica| replica.is_leader)
 }
 
+/// Whether the nodes that do not answer are so many that the others are no majority of the voters. A voter that answers
+/// without a replica is not lost: it may have received one since.
+fn are_voters_gone(
+    survivors: &Survivors<'_>,
+    summaries: &BTreeMap<NodeId, &ReplicaSummary>,
+) -> bool {
+    let Survivors::MostComplete(_, latest) = survivors else {
+        return false;
+    };
+    let answers = |voter: &&ReplicaId| summaries.contains_key(&voter.node);
+    let mut sets = latest.voters.iter();
+    sets.any(|voters| 2 * voters.iter().filter(answers).count() <= voters.len())
+}
+
+/// Whether two successive rounds show the same replicas of a group. Nodes answer at different times, so only then has
+/// the group had these replicas at one moment.
+pub(super) fn is_steady(rounds: [&BTreeMap<NodeId, &ReplicaSummary>; 2]) -> bool {
+    let [earlier, later] = rounds.map(|round| {
+        let with_data = round.iter().filter(|(_, it)| it.last.is_some());
+        with_data.map(|(node, it)| (node, it.epoch, it.created, &it.voters))
+    });
+    earlier.eq(later)
+}
+
 /// Returns a node that does not answer and may hold newer data than the survivors. Nodes that are
 /// declared `dead`, or whose names other nodes have taken, are accounted for.
 ///
@@ -220,6 +244,7 @@ pub(super) fn plan_automatic_recovery(
         _ if placement.epoch.is_inherited() => true,
         _ if is_outdated => mode == RecoveryMode::Auto,
         _ if is_blocked_by_abstentions(&survivors, summaries) => true,
+        _ if !are_voters_gone(&survivors, summaries) => false,
         RecoveryMode::Manual => false,
         RecoveryMode::AutoIfLeader => {
             matches!(survivors, Survivors::MostComplete(_, replica) if replica.is_leader)
@@ -430,6 +455,10 @@ mod tests {
         let mut map = initial_map();
         let may_run = plan(RecoveryMode::Auto, &map, &leader);
         assert_eq!(may_run, None, "2 and 3 may still run");
+        let new = empty();
+        let founding = (1..).map(NodeId).zip([&follower, &new, &new]).collect();
+        let of_founders = plan_automatic_recovery(RecoveryMode::Auto, &map, ShardId(0), &founding);
+        assert_eq!(of_founders, None, "2 and 3 may have their replicas by now");
         let _ = map.apply(&register(20, "b", 2));
         let _ = map.apply(&register(21, "c", 3));
         let planned = Some((Epoch(2), NodeId(1)));
@@ -444,11 +473,27 @@ mod tests {
             survivor: NodeId(4),
         });
         let _ = map.apply(&register(22, "b", 4));
-        let new = empty();
         let summaries = [(NodeId(1), &leader), (NodeId(5), &new), (NodeId(6), &new)].into();
         let falls_back =
             |mode| plan_automatic_recovery(mode, &map, ShardId(0), &summaries).is_some();
         assert!(falls_back(RecoveryMode::Auto) && !falls_back(RecoveryMode::AutoIfLeader));
+    }
+
+    #[test]
+    fn replicas_that_appear_between_two_rounds_are_not_steady() {
+        let is_steady_after = |earlier: [ReplicaSummary; 2]| {
+            let later = [replica(6), replica(6)];
+            let [earlier, later] =
+                [&earlier, &later].map(|round| (1..).map(NodeId).zip(round).collect());
+            is_steady([&earlier, &later])
+        };
+        assert!(is_steady_after([replica(5), replica(6)]));
+        assert!(!is_steady_after([empty(), replica(6)]));
+        let of_others = ReplicaSummary {
+            voters: vec![voters([1, 4, 5])],
+            ..replica(5)
+        };
+        assert!(!is_steady_after([of_others, replica(6)]));
     }
 
     #[test]
