@@ -111,6 +111,19 @@ impl Database {
         }
     }
 
+    /// Whether the database has certainly lost nothing since an `earlier` observation.
+    ///
+    /// Only the run of that observation is known, and any later run may have lost writes. A recovered cluster may have gone
+    /// back to its dead nodes, and their recovery may have repeated its epochs.
+    pub(crate) fn has_kept_all_since(&self, earlier: &Self) -> bool {
+        let may_have_dead_nodes =
+            (earlier.members_epoch).map_or(earlier.recoveries > 0, |epoch| epoch > 1);
+        self.fate_since(earlier) == Fate::Kept
+            && self.runs.first() == earlier.runs.first()
+            && self.recoveries == earlier.recoveries
+            && !may_have_dead_nodes
+    }
+
     fn is_recovered_since(&self, earlier: &Self) -> bool {
         match (self.members_epoch, earlier.members_epoch) {
             (Some(now), Some(then)) if now != then => now > then,
@@ -183,6 +196,23 @@ mod tests {
             assert_eq!(later.fate_since(&earlier), fate, "{later:?}");
             assert_eq!(earlier.fate_since(&later), Fate::Kept, "{later:?}");
             earlier = later;
+        }
+    }
+
+    /// Dead nodes may return with the epochs of any earlier moment, and may be recovered into those of their survivor.
+    #[test]
+    fn nothing_is_certain_after_a_recovery_that_dead_nodes_can_undo() {
+        let states = [(1, 1), (1, 2), (2, 2), (3, 2)];
+        for earlier in states {
+            for later in states {
+                let [before, after] = [earlier, later].map(|(map, shard)| cluster(map, &[shard]));
+                let is_certain = later == earlier && earlier.0 == 1;
+                assert_eq!(
+                    after.has_kept_all_since(&before),
+                    is_certain,
+                    "{before:?} {after:?}"
+                );
+            }
         }
     }
 }

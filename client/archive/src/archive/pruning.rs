@@ -13,7 +13,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Archive, chain::ListedChain};
-use crate::{database::Fate, error::Error, time::Time};
+use crate::{error::Error, time::Time};
 
 /// Deletes the expired chains of an archive.
 #[derive(Debug, Clone)]
@@ -94,12 +94,12 @@ impl Pruner {
     }
 }
 
-/// Whether the database has certainly lost nothing between two series. A manifest names only the run of a single server
-/// in which its chain began, and any later run may have lost writes. So every restart counts as a loss.
+/// Whether the database has certainly lost nothing between two series. A manifest names the database at the start of its
+/// chain.
 pub(super) fn has_lost_nothing(series: &[ListedChain], next: &[ListedChain]) -> bool {
     let (before, after) = (
         &series[series.len() - 1].manifest.database,
         &next[0].manifest.database,
     );
-    after.fate_since(before) == Fate::Kept && after.runs.first() == before.runs.first()
+    after.has_kept_all_since(before)
 }

@@ -9,6 +9,7 @@ use super::{
     target::Target,
 };
 use crate::{
+    database::{Database, Fate},
     error::{Error, MirrorError},
     rights::check_may_read,
     time::Time,
@@ -99,6 +100,10 @@ fn first_state(target: &mut Target<'_>) -> MirrorState {
         has_true_ttls: target.database.can_hold,
         ..MirrorState::default()
     });
+    // A recovered shard may have lost pages that the state counts as done.
+    if target.database.fate_since_copy(&state.target) == Fate::Recovered {
+        (state.promoted_through, state.target) = (None, target.database.without_earlier_runs());
+    }
     state.promoted_through.get_or_insert_default();
     state.replaced = None;
     if target.can_claim {
@@ -162,6 +167,10 @@ async fn start_expiry(target: &mut Target<'_>, keys: Keys<'_>) -> Result<Time, E
             }
         }
         let Some(last) = page.next else {
+            let present = Database::of(target.client).await.map_err(Error::Target)?;
+            if present.fate_since(&target.database) == Fate::Recovered {
+                return Err(MirrorError::Overtaken.into());
+            }
             return target
                 .end(operations, keys == Keys::Held)
                 .await

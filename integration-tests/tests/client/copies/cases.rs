@@ -193,6 +193,23 @@ async fn mirror_of_the_last_release_holds_no_moment_in_a_recovered_target() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn promotion_begins_again_after_a_recovery() {
+    let target = Site::start("standby", TrueClock::start());
+    let state = json!({ "prefix": "", "cursor": "any", "time": 0, "promoted_through": "z" });
+    let fill = async |client: &Client| {
+        let key = Key::new("held").expect("legal");
+        let ttl = Some(Ttl::rounded_up(seconds(2)).held());
+        tamper(client, put("held", "v")).await;
+        tamper(client, Mutation::SetTtl { key, ttl }).await;
+        drop(client.put(STATE_KEY, state.to_string()).await);
+    };
+    target.restart(Loss::Shard, fill).await;
+    promote(&target.client(), true).await.expect("promoted");
+    sleep(seconds(4)).await;
+    assert_eq!(target.client().get("held").await.expect("read"), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn mirror_of_the_last_release_is_the_last_copy_of_a_recovered_source() {
     let clock = TrueClock::start();
     let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
