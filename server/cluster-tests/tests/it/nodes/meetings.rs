@@ -173,8 +173,10 @@ async fn every_acknowledged_write_stays_on_a_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn no_survivor_starts_beside_a_side_that_serves() {
-    for variant in 0..8 {
+    for variant in (0..8).chain([9]) {
         let steps = [
+            (Step::Remove(DEAD[0]), variant & 8 != 0),
+            (Step::Remove(DEAD[1]), variant & 8 != 0),
             (Step::GiveUpSurvivor, variant & 1 != 0),
             (Step::ReplaceSurvivor, true),
             (Step::CrashDeadNodes, variant & 2 != 0),

@@ -3,7 +3,8 @@
 //! Dead nodes may return while all survivors are down. They cannot know of the recovery, so their majority serves
 //! clients. A survivor would then replace their replicas, or serve other data beside them. So a node that starts while
 //! its recovered cluster has no leader looks for such a majority. If there is one, the node is *overtaken*: it exits,
-//! and an operator chooses the side to keep. Nodes that the operator has removed or replaced overtake nobody.
+//! and an operator chooses the side to keep. Nodes that the operator has removed or replaced overtake nobody, because
+//! they exit when they learn of that. A diverged node never learns of it, and so always counts.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 
@@ -85,9 +86,10 @@ fn run_group_apart(own: &ClusterMap, peers: &[Peer]) -> bool {
             let Some(replica) = replicas.get(&peer.node).filter(|it| !it.voters.is_empty()) else {
                 return false;
             };
-            let is_apart = replica.epoch < epoch || peer.has_diverged_from(own);
+            let is_apart =
+                peer.has_diverged_from(own) || replica.epoch < epoch && !peer.is_dismissed_by(own);
             let could_elect = has_majority(replica, &replicas, |voter| !voter.abstains);
-            is_apart && !peer.is_dismissed_by(own) && (could_elect || replica.leader.is_some())
+            is_apart && (could_elect || replica.leader.is_some())
         })
     })
 }
