@@ -28,7 +28,10 @@ pub fn export(directory: &Path, output: &Path) -> anyhow::Result<()> {
         "{name} belongs to a single server: start that server, and run `trandb export`"
     );
     let replicas = read_replicas(&directory, JournalOptions::default())?;
-    ensure!(!replicas.is_empty(), "{name} has no replica of a shard");
+    ensure!(
+        !replicas.is_empty(),
+        "{name} has no replica of a shard: export its checkpoints, if it has the folder `checkpoints`"
+    );
     fs::create_dir_all(output).with_context(|| format!("cannot create {}", output.display()))?;
     for replica in replicas {
         let stem = format!("shard-{}-epoch-{}", replica.shard.0, replica.epoch.0);

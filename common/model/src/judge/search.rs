@@ -17,8 +17,9 @@ use crate::{
     spec::{Now, Store},
 };
 
-/// The search gives up after this many states. Legal histories need a few for each step.
-const STATES_MAX: usize = 100_000;
+/// The search gives up after this many states. Most legal histories need a few for each step, but many writes with
+/// unknown outcomes can take over 100,000.
+const STATES_MAX: usize = 1_000_000;
 
 /// A moment after every run.
 const NEVER: Moment = Moment {

@@ -70,6 +70,8 @@ pub(crate) enum PeerRequest {
     ReplicaSummariesWithCopies,
     /// Like [`BeginMembersEpoch`](Self::BeginMembersEpoch). The receiver first raises the protocol to this version.
     BeginMembersEpochAtVersion(Epoch, ProtocolVersion),
+    /// Gives an encoded map to a former member that has missed its recovery. The response is empty.
+    TellRecovery(Vec<u8>),
 }
 
 /// A request for a shard that the receiver leads.

@@ -18,7 +18,7 @@ use super::{
         relocation::accept_address,
     },
     peer_request::{ForwardedRequest, PeerRequest, TracedResult},
-    recovery::{begin_members_epoch, may_serve, replica_summaries},
+    recovery::{accept_recovery, begin_members_epoch, may_serve, replica_summaries},
     replicas::{consistency::fingerprints, creation::deliver, retirement::check_membership},
     reply_encoder::ReplyEncoder,
     requests::{
@@ -144,6 +144,11 @@ async fn handle_peer_request(
         }
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),
+        PeerRequest::TellRecovery(map) => {
+            let map = ClusterMap::decode(&map).map_err(|_| Refusal::Malformed)?;
+            accept_recovery(groups, &member.local_shards.lifecycle, map);
+            Bytes::new()
+        }
         PeerRequest::ReserveMemory(shard, bytes) => encode(
             &member
                 .local_shards

@@ -78,7 +78,8 @@ impl Checkpoint {
     ///
     /// # Errors
     ///
-    /// The disk fails, or the copies would take more than half of its free space.
+    /// The disk fails, or it lacks space: the copies may take half of the free space, and the rest must hold new
+    /// snapshots in place of the shared ones.
     pub fn write(self) -> io::Result<String> {
         let disk = self.shared.disk();
         let folder = next_folder(disk)?;
@@ -108,7 +109,8 @@ impl Checkpoint {
     fn add_parts(&self, disk: &dyn Disk, folder: &str) -> io::Result<()> {
         let unlinked = self.parts.iter().filter(|part| !part.link(disk, folder));
         let unlinked: Vec<_> = unlinked.collect();
-        let needed = 2 * unlinked.iter().map(|part| part.bytes).sum::<u64>();
+        let copied: u64 = unlinked.iter().map(|part| part.bytes).sum();
+        let needed = (2 * copied).max(self.parts.iter().map(|part| part.bytes).sum());
         if needed > disk.free_bytes()? {
             let message = format!("less than {} MiB are free", needed.div_ceil(1 << 20));
             return Err(io::Error::new(io::ErrorKind::StorageFull, message));

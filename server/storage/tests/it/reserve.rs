@@ -224,3 +224,17 @@ fn reserve_follows_the_data_up_and_down() {
         assert!(expected.contains(&held), "{held} for {data_bytes}");
     }
 }
+
+/// The replicas that follow a checkpoint write new snapshots, and the shared ones stay.
+#[test]
+fn checkpoint_leaves_room_for_new_snapshots() {
+    let owner = Owner::fill(100 * SEGMENT_BYTES);
+    let write_with = |free_bytes| {
+        owner.disk.set_free_bytes(1 << 30);
+        let checkpoint = owner.journal.begin_checkpoint().expect("no fault");
+        owner.disk.set_free_bytes(free_bytes);
+        checkpoint.write()
+    };
+    assert!(write_with(owner.data_bytes() * 3 / 4).is_err());
+    assert!(write_with(2 * owner.data_bytes()).is_ok());
+}

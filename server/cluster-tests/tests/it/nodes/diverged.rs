@@ -10,7 +10,7 @@ use trandb_cluster::{
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::Disk as _};
 
-use super::cluster::{Cluster, SHARD, name, value, within};
+use super::cluster::{Cluster, DEAD_AFTER_SECONDS, SHARD, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -278,12 +278,17 @@ async fn dead_nodes_begin_no_recovery_of_their_own() {
     assert_eq!(cluster.read(FIRST, "k").await.value, value("kept"));
 }
 
-/// The dead nodes learn of their removal while they run, or at a start.
+/// The dead nodes learn of their removal while they run, or at a start. They do not know the address of a moved survivor.
 #[tokio::test(start_paused = true)]
 async fn removed_nodes_do_not_start_while_the_recovered_cluster_is_down() {
-    for restarts in [false, true] {
+    for (restarts, has_moved) in [(false, false), (true, false), (true, true)] {
         let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
         cluster.network.isolate(&[FIRST]);
+        if has_moved {
+            cluster.crash(&[FIRST]);
+            "moved:8081".clone_into(&mut cluster.machines[FIRST].config.info.peer_addr);
+            cluster.join(FIRST).await;
+        }
         go_on_alone(&cluster, FIRST, "first").await;
         cluster.remove(FIRST, BYSTANDER).await;
         cluster.remove(FIRST, SECOND).await;
@@ -472,6 +477,33 @@ async fn survivor_does_not_start_beside_a_majority_and_its_own_new_node() {
     sleep(Duration::from_secs(4)).await;
     assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
     assert_eq!(cluster.read(SECOND, "k").await.value, value("second"));
+}
+
+/// The survivor has missed a later recovery, which one node without a majority knows.
+#[tokio::test(start_paused = true)]
+async fn outdated_survivor_does_not_start_beside_a_majority() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[BYSTANDER, SECOND]);
+    go_on_alone(&cluster, FIRST, "first").await;
+    let added = [cluster.add(), cluster.add()];
+    for at in added {
+        cluster.join(at).await;
+    }
+    sleep(Duration::from_secs(2 * DEAD_AFTER_SECONDS)).await;
+    cluster.crash(&[FIRST]);
+    sleep(Duration::from_secs(3)).await;
+    let recovered = cluster.recover(added[0], &[FIRST, BYSTANDER, SECOND]).await;
+    assert_eq!(recovered, Ok(Vec::new()));
+    sleep(Duration::from_secs(2)).await;
+    cluster.crash(&added[1..]);
+    sleep(Duration::from_secs(3)).await;
+    cluster.join(BYSTANDER).await;
+    cluster.join(SECOND).await;
+    cluster.write(SECOND, "k", "second").await;
+
+    cluster.start(FIRST);
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(cluster.exit_reason(FIRST), Some(ExitReason::Overtaken));
 }
 
 /// Recovers the shard of five nodes, and then changes its key. Returns the survivor and the dead nodes.

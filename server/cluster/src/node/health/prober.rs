@@ -29,10 +29,10 @@ use crate::{
         membership::{
             bootstrap_client::{BootstrapClient, member_health},
             departures,
-            eviction::{fetch_newest_map, suggests_eviction},
+            eviction::{fetch_maps, fetch_newest_map, suggests_eviction},
             upgrade,
         },
-        recovery::accept_map,
+        recovery::{accept_map, accept_recovery, tell_recovery},
         replicas::{groups::Groups, retirement},
     },
     node_health::{DiskCondition, HealthReport, NodeHealth},
@@ -93,8 +93,8 @@ impl Prober {
         }
     }
 
-    /// Looks for a recovery at the seeds that the map lacks: the survivor may have moved, or this side may have removed
-    /// it. It has its own rounds, because a silent seed would delay the probes.
+    /// Compares recoveries with the seeds that the map lacks: the survivor may have moved, or one side may have removed
+    /// the other. It has its own rounds, because a silent seed would delay the probes.
     fn watch_seeds(&self) -> impl Future<Output = ()> + use<> {
         let (groups, peers) = (Arc::clone(&self.groups), Arc::clone(&self.peers));
         let (client, lifecycle) = (Arc::clone(&self.client), Arc::clone(&self.lifecycle));
@@ -102,11 +102,9 @@ impl Prober {
         async move {
             while lifecycle.next_round(SEEDS_INTERVAL).await {
                 let outside = seeds_outside_map(&seeds, &groups);
-                if let Some(map) = fetch_newest_map(&client, &peers, outside).await
-                    && map.cluster_epoch() > groups.map(ClusterMap::cluster_epoch)
-                    && let Err(reason) = accept_map(&groups, map)
-                {
-                    lifecycle.request_exit(reason);
+                for (seed, map) in fetch_maps(&client, &peers, outside).await {
+                    tell_recovery(&groups, &peers, &seed, &map).await;
+                    accept_recovery(&groups, &lifecycle, map);
                 }
             }
         }

@@ -19,6 +19,7 @@ use crate::{
     limits::PEER_REQUEST_TIMEOUT,
     node::{lifecycle::ExitReason, peer_request::PeerRequest},
     peer::{MemberId, Peers},
+    transport::Address,
 };
 
 /// Returns why the node `me` called `name` is no member in `map`. Returns `None` if it is one, or if the
@@ -49,17 +50,28 @@ pub(crate) async fn fetch_newest_map(
     peers: &Peers,
     addresses: impl IntoIterator<Item = String>,
 ) -> Option<ClusterMap> {
+    let maps = fetch_maps(client, peers, addresses).await.into_iter();
+    maps.map(|(_, map)| map).max_by_key(ClusterMap::revision)
+}
+
+/// Fetches the cluster maps of the nodes at `addresses`. Leaves out those that have diverged from this node.
+pub(crate) async fn fetch_maps(
+    client: &BootstrapClient,
+    peers: &Peers,
+    addresses: impl IntoIterator<Item = String>,
+) -> Vec<(Address, ClusterMap)> {
     let fetches = addresses.into_iter().map(async |addr| {
         // A member that has restarted has another id than this node's map says.
         let node = client.identify(addr).await?;
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
         let response = peers.call_at(&node, PeerRequest::ClusterMap.to_request(), deadline);
-        ClusterMap::decode(&response.await.ok()?).ok()
+        let map = ClusterMap::decode(&response.await.ok()?).ok()?;
+        Some((node, map))
     });
     let maps = join_all(fetches).await.into_iter().flatten();
     let own = peers.identity().history();
-    maps.filter(|map| !own.has_diverged_from(&map.history()))
-        .max_by_key(ClusterMap::revision)
+    maps.filter(|(_, map)| !own.has_diverged_from(&map.history()))
+        .collect()
 }
 
 #[cfg(test)]

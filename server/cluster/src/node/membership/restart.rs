@@ -40,7 +40,7 @@ impl RestartCheck<'_> {
 
     async fn check_overtaken(&self, addresses: BTreeSet<String>) -> Result<(), ExitReason> {
         let is_overtaken = match self.stored_map {
-            Some(own) => is_overtaken(self.peers, (own, self.newest_map), addresses).await,
+            Some(own) => is_overtaken(self.peers, own, addresses).await,
             None => false,
         };
         if is_overtaken || self.disk.is_overtaken() {

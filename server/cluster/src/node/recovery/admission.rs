@@ -6,7 +6,9 @@ use crate::{
     codec::decode,
     ids::{GroupId, NodeId},
     node::{
-        lifecycle::ExitReason, membership::eviction::find_eviction, peer_request::PeerRequest,
+        lifecycle::{ExitReason, Lifecycle},
+        membership::eviction::find_eviction,
+        peer_request::PeerRequest,
         replicas::groups::Groups,
     },
     peer::{PeerFilter as _, Peers},
@@ -64,4 +66,13 @@ pub(in crate::node) fn accept_map(groups: &Groups, map: ClusterMap) -> Result<()
     }
     groups.adopt_map(map);
     Ok(())
+}
+
+/// Adopts the map of a node outside of the own map, if it has a later recovery.
+pub(in crate::node) fn accept_recovery(groups: &Groups, lifecycle: &Lifecycle, map: ClusterMap) {
+    if map.cluster_epoch() > groups.map(ClusterMap::cluster_epoch)
+        && let Err(reason) = accept_map(groups, map)
+    {
+        lifecycle.request_exit(reason);
+    }
 }

@@ -1,7 +1,8 @@
-//! Decides whether a node that the cluster map has disowned may start.
+//! Keeps the nodes that the cluster map has disowned from serving clients.
 //!
-//! Its directory may be an old copy, in which it votes alone or with other former members. It would then elect itself,
-//! and acknowledge writes that the cluster never gets. So it starts no replica unless a group needs it.
+//! The directory of such a node may be an old copy, in which it votes alone or with other former members. It would then elect itself,
+//! and acknowledge writes that the cluster never gets. So it starts no replica unless a group needs it. A node that
+//! has started without the recovered map may know no address of the recovered cluster, so that cluster tells it.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 
@@ -12,8 +13,9 @@ use crate::{
     cluster_map::{ClusterMap, Placement},
     codec::decode,
     ids::{GroupId, NodeId},
-    node::peer_request::PeerRequest,
+    node::{peer_request::PeerRequest, replicas::groups::Groups},
     peer::Peers,
+    transport::Address,
 };
 
 /// Whether a group of `map` still has the node `me` as a voter, or has no data at any of its nodes.
@@ -36,4 +38,21 @@ pub(in crate::node) async fn is_needed(peers: &Peers, map: &ClusterMap, me: Node
             let placement = map.placement(shard);
             placement.is_some_and(|it| needs_me(GroupId::of_shard(shard), it))
         })
+}
+
+/// Gives this node's map to the disowned node `to`, if the map of that node lacks a recovery.
+pub(in crate::node) async fn tell_recovery(
+    groups: &Groups,
+    peers: &Peers,
+    to: &Address,
+    theirs: &ClusterMap,
+) {
+    let news = groups.map(|own| {
+        let has_missed = own.has_disowned(to.node) && theirs.cluster_epoch() < own.cluster_epoch();
+        has_missed.then(|| PeerRequest::TellRecovery(own.encode()))
+    });
+    if let Some(request) = news {
+        // After an error the next round tries again.
+        let _ = ask_at(peers, to, request.to_request()).await;
+    }
 }

@@ -95,10 +95,10 @@ mod undone_shards;
 pub use manual::RecoveredGroup;
 pub(crate) use undone_shards::answer_for_undone_shard;
 
-pub(super) use admission::{accept_map, may_serve};
+pub(super) use admission::{accept_map, accept_recovery, may_serve};
 pub(super) use automatic::AutomaticRecovery;
 pub(super) use epochs::{EpochFollower, begin_members_epoch};
-pub(super) use former_members::is_needed;
+pub(super) use former_members::{is_needed, tell_recovery};
 pub(super) use kept_splits::find_kept_splits;
 pub(super) use manual::recover;
 pub(super) use overtaken::is_overtaken;

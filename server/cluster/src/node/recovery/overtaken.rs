@@ -51,15 +51,14 @@ impl Peer {
     }
 }
 
-/// Whether the nodes at `addresses` run a group apart from this node's `own` map. `newest` is the newest map of the nodes
-/// that have responded at the start.
+/// Whether the nodes at `addresses` run a group apart from this node's `own` map.
 pub(in crate::node) async fn is_overtaken(
     peers: &Peers,
-    (own, newest): (&ClusterMap, Option<&ClusterMap>),
+    own: &ClusterMap,
     addresses: impl IntoIterator<Item = String>,
 ) -> bool {
     let epoch = own.cluster_epoch();
-    if epoch == Epoch::FIRST || newest.is_some_and(|map| map.cluster_epoch() > epoch) {
+    if epoch == Epoch::FIRST {
         return false;
     }
     // The previous release cannot read a handshake that names a recovery.
