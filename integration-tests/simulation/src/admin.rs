@@ -49,6 +49,8 @@ pub enum AdminAction {
 pub struct AdminQueues {
     queues: BTreeMap<usize, mpsc::UnboundedSender<AdminAction>>,
     sent: SharedState<Vec<AdminAction>>,
+    /// The actions that have begun, and have no result yet.
+    running: SharedState<Vec<AdminAction>>,
 }
 
 impl AdminQueues {
@@ -57,7 +59,13 @@ impl AdminQueues {
     pub fn open(&mut self, host: usize, node: &Node, partitioning: Partitioning) {
         let (queue, actions) = mpsc::unbounded_channel();
         self.queues.insert(host, queue);
-        spawn(run_admin_actions(node.clone(), partitioning, actions));
+        let running = self.running.clone();
+        spawn(run_admin_actions(
+            node.clone(),
+            partitioning,
+            actions,
+            running,
+        ));
     }
 
     /// Closes the queue of a host, which ends its task.
@@ -68,12 +76,14 @@ impl AdminQueues {
     /// Sends an action to the node of a host. A stopped node ignores it.
     pub fn send(&self, host: usize, action: AdminAction) {
         if let Some(queue) = self.queues.get(&host) {
-            self.sent.lock().push(action);
+            let mut sent = self.sent.lock();
+            // A node repeats a request that got no response. The repeat may undo this action.
+            sent.extend(self.running.lock().iter().chain([&action]));
             let _ = queue.send(action);
         }
     }
 
-    /// Returns all actions that were sent to a running node.
+    /// Returns all actions that were sent to a running node. An action counts again for each later one that it overlaps.
     pub fn sent(&self) -> Vec<AdminAction> {
         self.sent.lock().clone()
     }
@@ -99,9 +109,12 @@ async fn run_admin_actions(
     node: Node,
     partitioning: Partitioning,
     mut actions: mpsc::UnboundedReceiver<AdminAction>,
+    running: SharedState<Vec<AdminAction>>,
 ) {
     while let Some(action) = actions.recv().await {
         let (node, partitioning) = (node.clone(), partitioning.clone());
+        let running = running.clone();
+        running.lock().push(action);
         spawn(async move {
             let deadline = Instant::now() + ACTION_TIMEOUT;
             let done = match action {
@@ -133,6 +146,7 @@ async fn run_admin_actions(
                     Ok(())
                 }
             };
+            running.lock().retain(|it| *it != action);
             tracing::debug!(?action, ?done, "administrative action");
         });
     }
