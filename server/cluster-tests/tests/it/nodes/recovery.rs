@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
-use super::cluster::{Cluster, SHARD, name, put, throughout, value, within};
+use super::cluster::{Cluster, SHARD, after, name, put, throughout, value, within};
 use trandb_cluster::{
     ids::{Epoch, NodeId},
     node::{AdminError, ExitReason, RecoveryMode},
@@ -196,6 +197,33 @@ async fn isolated_nodes_learn_of_a_recovery_when_the_network_is_back() {
     })
     .await;
     assert_eq!(cluster.read(1, "k").await.value, value("new"));
+}
+
+/// The map still places the shard on its silent nodes, and clients keep calling.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_find_a_survivor_that_is_no_desired_voter() {
+    let cluster = Cluster::new(5).with(|config| config.dead_after = Duration::from_mins(5));
+    let cluster = cluster.run().await;
+    let (dead, left): (Vec<_>, Vec<_>) =
+        (0..5).partition(|at| cluster.node(*at).should_hold(SHARD));
+    sleep(Duration::from_secs(3)).await;
+    cluster.network.isolate(&dead);
+    let names: Vec<_> = dead.into_iter().map(name).collect();
+    let clients = (0..50).map(async |number| {
+        sleep(Duration::from_millis(23 * number)).await;
+        loop {
+            let _ = cluster.execute(left[1], &put("k", "v")).await;
+            sleep(Duration::from_millis(5)).await;
+        }
+    });
+    let recovery = cluster.node(left[0]).recover(&names, &[SHARD], after(10));
+    tokio::select! {
+        recovered = recovery => drop(recovered.expect("recovered")),
+        _ = join_all(clients) => {}
+    }
+    for at in left {
+        cluster.write(at, "k", "v").await;
+    }
 }
 
 /// Replaces two of the three replicas of a shard by empty nodes. Returns whether the shard recovers by itself.

@@ -17,6 +17,7 @@ use super::{
     shard_response::{RouteResult, ShardResponse},
 };
 use crate::{
+    cluster_map::ClusterMap,
     codec::decode,
     ids::Epoch,
     limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
@@ -141,7 +142,9 @@ impl LeaderClient {
         let last_responder = slot.last_responder();
         if answered && last_responder.as_ref() != Some(&to) {
             slot.set_last_responder(Some(to));
-        } else if !answered && last_responder.is_some() {
+        } else if !answered && last_responder.is_some() && !self.groups.map(ClusterMap::is_settling)
+        {
+            // While the map settles, the true leader refuses clients too. The desired voters may all be dead.
             slot.set_last_responder(None);
         }
         result
