@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{History, Record};
-use crate::api::{Call, Id, Reply};
+use crate::api::{Call, Id, Reply, Request};
 
 /// The time in which a server without faults forgets such an outcome. It keeps it while a copy of the request could
 /// still commit.
@@ -22,6 +22,7 @@ pub(super) fn check_and_remove(history: &mut History) -> Result<(), String> {
             continue;
         };
         if matches!(acknowledging.reply, Reply::Committed(_))
+            && !is_ignored(id, acknowledging)
             && acknowledging.completed.time + FORGOTTEN_WITHIN <= record.invoked.time
             && matches!(record.reply, Reply::Outcome(_))
             && !history.environment.has_faults
@@ -33,6 +34,16 @@ pub(super) fn check_and_remove(history: &mut History) -> Result<(), String> {
     }
     history.records = rest;
     Ok(())
+}
+
+/// Whether the request acknowledges `id` by a key to which its token has no right.
+fn is_ignored(id: &Id, acknowledging: &Record) -> bool {
+    let Request { call, token } = &acknowledging.request;
+    let mut by_key = call
+        .transaction()
+        .into_iter()
+        .flat_map(|it| &it.acknowledged);
+    by_key.any(|(named, key)| named == id && token.is_some_and(|token| !token.checks(key)))
 }
 
 /// The first request that acknowledges the outcome of `id`, by its key or by its receipt.

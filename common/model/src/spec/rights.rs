@@ -121,7 +121,7 @@ impl Token {
 
     fn permits_transaction(&self, transaction: &Transaction) -> bool {
         let may_check = |check: &Check| match check {
-            Check::Version(key, _) | Check::Exists(key, _) => self.reads(key) || self.writes(key),
+            Check::Version(key, _) | Check::Exists(key, _) => self.checks(key),
             other => other.keys().is_none_or(|range| self.reads(&range.prefix)),
         };
         let may_read = |read: &Read| self.reads(&read.keys().prefix);
@@ -149,6 +149,11 @@ impl Token {
 
     fn writes(&self, keys: &str) -> bool {
         self.write.iter().any(|prefix| keys.starts_with(prefix))
+    }
+
+    /// Whether the token may check the version of a key, and acknowledge a write by that key.
+    pub(crate) fn checks(&self, key: &str) -> bool {
+        self.reads(key) || self.writes(key)
     }
 
     fn updates(&self, keys: &str) -> bool {
