@@ -14,10 +14,10 @@ pub(super) fn check_and_remove(history: &mut History) -> Result<(), String> {
     let mut rest = Vec::new();
     for record in &history.records {
         let acknowledging = match &record.request.call {
-            Call::Status(id) => acknowledging(id, history),
+            Call::Status(id) => acknowledging(id, history).map(|it| (id, it)),
             _ => None,
         };
-        let Some(acknowledging) = acknowledging else {
+        let Some((id, acknowledging)) = acknowledging else {
             rest.push(record.clone());
             continue;
         };

@@ -109,6 +109,8 @@ fn check_transient(
         ),
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
+        // The session has ended, and an overloaded server deletes its keys later.
+        504 if matches!(call, Call::CloseSession(_)) && environment.has_small_budgets => Ok(()),
         _ => ensure(
             environment.has_faults && !environment.is_only_slow,
             "a request has failed without a fault",
