@@ -67,6 +67,8 @@ pub(crate) struct Cargo {
     copy: PathBuf,
     /// Each with its folder in the workspace.
     packages: Vec<(Package, PathBuf)>,
+    /// The profile that `TRANDB_PROFILE` names, or that of `cargo test`.
+    profile: String,
 }
 
 impl Binaries {
@@ -96,6 +98,7 @@ impl Cargo {
             root: root.to_owned(),
             copy: copy.to_owned(),
             packages,
+            profile: env::var("TRANDB_PROFILE").unwrap_or_else(|_| "dev".to_owned()),
         })
     }
 
@@ -186,6 +189,7 @@ impl Cargo {
             .args(&step.arguments)
             // With a single package, dependencies would get other features and be built again.
             .args(["--workspace", "--locked", "--message-format=json"])
+            .args(["--profile", &self.profile])
             .env(WRAPPER.0, WRAPPER.1)
             .env("CARGO_TARGET_DIR", self.artifact_dir())
             .env("CARGO_BUILD_BUILD_DIR", self.root.join(target));
@@ -214,7 +218,11 @@ impl Cargo {
         }
         // Tests look for the programs relative to their own file.
         let name = binary_name(&artifact.target);
-        let deps = self.artifact_dir().join("debug/deps");
+        let profile_dir = match self.profile.as_str() {
+            "dev" => "debug",
+            other => other,
+        };
+        let deps = self.artifact_dir().join(profile_dir).join("deps");
         let executable = deps.join(format!("{}-{}", package.name, name.replace(':', "-")));
         fs::create_dir_all(deps)?;
         let _ = fs::remove_file(&executable);
