@@ -54,7 +54,7 @@ async fn promote_keys(
             .state
             .as_ref()
             .and_then(|state| state.promoted_through.clone());
-        if promoted_through > reached {
+        if promoted_through != reached {
             (conflicts, reached) = (0, promoted_through);
         }
         match target.check_moment() {

@@ -34,6 +34,8 @@ pub struct SnapshotWriter {
     logged: u64,
     /// The size up to which the file may use the reserve.
     loan_max: u64,
+    /// Whether the file has its end, and is synced.
+    is_sealed: bool,
 }
 
 /// A file that is deleted on drop: an unfinished snapshot, or the one that it has replaced.
@@ -78,6 +80,7 @@ impl SnapshotWriter {
             buffer: header.to_vec(),
             logged: shared.replaced_bytes(stream).0,
             loan_max: u64::MAX,
+            is_sealed: false,
             shared,
         };
         writer.write_buffer()?;
@@ -114,19 +117,28 @@ impl SnapshotWriter {
         self.depends_on = self.depends_on.max(position.0);
     }
 
+    /// Takes the steps of [`finish`](Self::finish) that need space. The snapshot replaces nothing yet, and takes no
+    /// further chunk.
+    pub fn seal(&mut self) -> Result<(), SnapshotError> {
+        if !self.is_sealed {
+            self.buffer.clear();
+            self.buffer.extend(END.to_le_bytes());
+            self.buffer.extend(self.chunks.to_le_bytes());
+            self.write_buffer()?;
+            self.file.sync_data().map_err(|e| self.error(e))?;
+            self.is_sealed = true;
+        }
+        if !self.shared.sync_through(self.depends_on)? {
+            return Err(self.error(io::ErrorKind::StorageFull.into()));
+        }
+        Ok(())
+    }
+
     /// Makes the snapshot durable, and only then deletes the stream's older one and releases the
     /// records that it replaces. The journal is synced up to the snapshot's position first, so that
     /// all streams are restored to the same point.
     pub fn finish(mut self) -> Result<(), SnapshotError> {
-        self.buffer.clear();
-        self.buffer.extend(END.to_le_bytes());
-        self.buffer.extend(self.chunks.to_le_bytes());
-        self.write_buffer()?;
-        self.file.sync_data().map_err(|e| self.error(e))?;
-        if !self.shared.sync_through(self.depends_on)? {
-            return Err(self.error(io::ErrorKind::StorageFull.into()));
-        }
-
+        self.seal()?;
         let name = snapshot_name(self.stream, self.position);
         let disk = self.shared.disk();
         let temporary = self.obsolete.name.as_deref().unwrap_or_default();

@@ -139,11 +139,10 @@ impl LeaderClient {
             result = self.send_to(&to, shard, operation, deadline).await;
         }
         let answered = !matches!(result, Err(RouteError::NotLeader(_)));
-        let last_responder = slot.last_responder();
-        if answered && last_responder.as_ref() != Some(&to) {
+        let is_last_responder = slot.last_responder().as_ref() == Some(&to);
+        if answered && !is_last_responder {
             slot.set_last_responder(Some(to));
-        } else if !answered && last_responder.is_some() && !self.groups.map(ClusterMap::is_settling)
-        {
+        } else if !answered && is_last_responder && !self.groups.map(ClusterMap::is_settling) {
             // While the map settles, the true leader refuses clients too. The desired voters may all be dead.
             slot.set_last_responder(None);
         }

@@ -258,6 +258,12 @@ impl SnapshotFile {
         self.writer.write_chunk(chunk)
     }
 
+    /// See [`SnapshotWriter::seal`]. Blocks for the disk.
+    pub(crate) fn seal(&mut self) -> Result<(), SnapshotError> {
+        self.writer.depend_on(self.name.journal.end());
+        self.writer.seal()
+    }
+
     /// Makes the file durable, after all records so far. A received state is ahead of the file's position,
     /// and is valid only with the vote and the truncation that precede its installation.
     pub(crate) async fn finish(self) -> Result<SnapshotLock, SnapshotError> {

@@ -153,8 +153,14 @@ impl<S: StateMachine> IncomingSnapshot<S> {
             file.write_chunk(chunk).map_err(|error| error.to_string())?;
             self.is_skimming |= S::skim_if_short_of_memory(&mut self.restorer);
         }
-        old.with(|old| old.state.restore_chunk_beside(&mut self.restorer, chunk))
-            .map_err(|error| error.to_string())
+        let state = old
+            .with(|old| old.state.restore_chunk_beside(&mut self.restorer, chunk))
+            .map_err(|error| error.to_string())?;
+        // A full disk must show now: an error during the installation would stop the replica.
+        if let Some(file) = self.file.as_mut().filter(|_| state.is_some()) {
+            file.seal().map_err(|error| error.to_string())?;
+        }
+        Ok(state)
     }
 
     /// Whether neither the memory nor a disk can hold the snapshot beside the `old` state.
