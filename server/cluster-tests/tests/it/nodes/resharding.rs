@@ -562,9 +562,19 @@ async fn partial_copy_needs_the_consent_to_a_loss() {
 /// A far node draws each round of summaries out, so that new shards are founded in the middle of rounds.
 #[tokio::test(start_paused = true)]
 async fn no_recovery_takes_a_new_shard_for_a_lost_one() {
-    let near = [0, 2];
-    let mut cluster = Cluster::new(3).with(|config| config.recovery = RecoveryMode::Auto);
+    let cluster = Cluster::new(3).with(|config| config.recovery = RecoveryMode::Auto);
     cluster.network.move_away(1);
+    recover_during_resharding(cluster).await;
+}
+
+/// Among near nodes, two rounds of summaries end before a new shard has its replicas.
+#[tokio::test(start_paused = true)]
+async fn recovery_waits_for_the_founders_of_a_new_shard() {
+    recover_during_resharding(Cluster::new(3)).await;
+}
+
+async fn recover_during_resharding(mut cluster: Cluster) {
+    let near = [0, 2];
     cluster.start_all();
     within(30, "a cluster", || {
         near.iter().all(|at| cluster.is_ready(*at))

@@ -1,8 +1,9 @@
 //! Keeps the nodes that the cluster map has disowned from serving clients.
 //!
-//! The directory of such a node may be an old copy, in which it votes alone or with other former members. It would then elect itself,
-//! and acknowledge writes that the cluster never gets. So it starts no replica unless a group needs it. A node that
-//! has started without the recovered map may know no address of the recovered cluster, so that cluster tells it.
+//! The directory of such a node may be an old copy, in which it votes alone or with other former members. It would then
+//! elect itself, and acknowledge writes that the cluster never gets. So it starts no replica unless a group needs it. A
+//! node that has started without the recovered map may know no address of the recovered cluster, so that cluster tells
+//! it.
 //!
 //! Tests: `nodes/diverged.rs` of `cluster-tests`.
 

@@ -43,6 +43,9 @@ const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 /// Time for the recovered map to record the splits that only the shards remember.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time for the founders of a new shard to create their replicas.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Time for the other members to get the recovered map. The leader may try a dead member first.
 const MAP_COPY_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -133,6 +136,18 @@ fn is_new_member(groups: &Groups, members: &BTreeSet<NodeId>, error: &AdminError
     })
 }
 
+/// Whether `shard` is the next child of a resharding, and a majority of its founders has answered.
+fn may_be_founded(
+    map: &ClusterMap,
+    shard: ShardId,
+    summaries: &BTreeMap<NodeId, Vec<ReplicaSummary>>,
+) -> bool {
+    map.next_child().is_some_and(|(child, founders)| {
+        let answers = founders.keys().filter(|it| summaries.contains_key(it));
+        child == shard && 2 * answers.count() > founders.len()
+    })
+}
+
 struct ManualRecovery<'a> {
     groups: &'a Groups,
     peers: &'a Peers,
@@ -149,32 +164,35 @@ struct ManualRecovery<'a> {
 }
 
 impl ManualRecovery<'_> {
-    /// Collects summaries until each shard that seems lost is [steady](is_steady). A single round could miss the
-    /// replicas of a new shard, or of one that moves.
+    /// Collects summaries until each shard that seems lost is [steady](is_steady), and has had the time to be founded.
+    /// Returns them with the map from before their round. They say nothing about a shard that this map lacks.
     async fn collect_steady_summaries(
         &mut self,
-    ) -> Result<BTreeMap<NodeId, Vec<ReplicaSummary>>, AdminError> {
+    ) -> Result<(ClusterMap, BTreeMap<NodeId, Vec<ReplicaSummary>>), AdminError> {
+        let mut first_seen = BTreeMap::new();
         loop {
+            let map = self.groups.map(Clone::clone);
             let round = collect_summaries(self.groups, self.peers).await;
             let last_round = std::mem::replace(&mut self.last_round, round.clone());
-            let is_certain = |map: &ClusterMap, shard| {
-                let group = GroupId::of_shard(shard);
-                let [earlier, later] =
-                    [&last_round, &round].map(|round| summaries_of_group(round, group));
+            let is_certain = |shard| {
+                let [earlier, later] = [&last_round, &round]
+                    .map(|round| summaries_of_group(round, GroupId::of_shard(shard)));
                 let is_lost = |placement| {
                     find_survivors(placement, map.shard_origin(shard), &later)
                         != Survivors::Sufficient
                 };
-                is_steady([&earlier, &later])
-                    || !map.recoverable_placement(shard).is_some_and(is_lost)
+                let age = first_seen.entry(shard).or_insert(Instant::now()).elapsed();
+                let is_new = age < FOUNDING_TIMEOUT && may_be_founded(&map, shard, &round);
+                !map.recoverable_placement(shard).is_some_and(is_lost)
+                    || (is_steady([&earlier, &later]) && !is_new)
             };
-            let mut shards = self.groups.shards().map(|(shard, _)| shard);
-            if self.groups.map(|map| shards.all(|it| is_certain(map, it))) {
-                return Ok(round);
+            if map.founded_shards().all(is_certain) {
+                return Ok((map, round));
             }
             if Instant::now() >= self.deadline {
                 return Err(AdminError::Unknown);
             }
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -315,8 +333,8 @@ impl ManualRecovery<'_> {
             {
                 return Ok(());
             }
-            let summaries = self.collect_steady_summaries().await?;
-            for (shard, _) in self.groups.shards() {
+            let (map, summaries) = self.collect_steady_summaries().await?;
+            for shard in map.founded_shards() {
                 if self.groups.map(|map| map.shard_epoch(shard).is_inherited()) {
                     let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
                     self.recover_shard(shard, &summaries).await?;
@@ -329,14 +347,13 @@ impl ManualRecovery<'_> {
 
     /// Recovers each shard that needs it. May run again after an error.
     async fn recover_shards(&mut self) -> Result<(), AdminError> {
-        let summaries = self.collect_steady_summaries().await?;
+        let (map, summaries) = self.collect_steady_summaries().await?;
         if is_outdated(self.groups, &summaries) {
             return Err(AdminError::Unknown);
         }
-        let map = self.groups.map(Clone::clone);
         self.check_missing_shards(&map, &summaries, self.groups.members_group().epoch())?;
         let mut empty = Vec::new();
-        for (shard, _) in self.groups.shards() {
+        for shard in map.founded_shards() {
             let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
             match self.recover_shard(shard, &summaries).await {
                 Err(AdminError::WouldStartEmpty(shards)) => empty.extend(shards),

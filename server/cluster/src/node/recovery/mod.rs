@@ -53,8 +53,8 @@
 //! # Invariants
 //!
 //! - No group is recovered while it has an active leader, or while a majority answers that could
-//!   elect one. Nodes answer at different times. So an operator's recovery needs two rounds of answers that agree, and an
-//!   automatic one needs replaced voters.
+//!   elect one. Nodes answer at different times. So an operator's recovery needs two rounds of answers that agree, and
+//!   waits for the founders of a new shard. An automatic recovery needs replaced voters.
 //! - A node in a later epoch never again votes, acknowledges or confirms anything in an earlier
 //!   one.
 //! - Every node that may hold a replica is asked, removed ones included. Any of them may be the survivor.
