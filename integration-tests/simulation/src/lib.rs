@@ -35,8 +35,8 @@ pub use hosts::Hosts;
 pub use invariants::{
     AtomicCommitment, ElectionSafety, HonestStatus, Invariants, KeptCopies, KnownVoters,
     LogMatching, PersistentState, RequestedSettings, StateMachineSafety, TickReport, UniqueNodeIds,
-    check_stored_epochs, find_divergence, find_membership_divergence, find_orphaned_locks,
-    replica_hosts, unfinished_split,
+    check_stored_epochs, child_lacks_voters, find_divergence, find_membership_divergence,
+    find_orphaned_locks, replica_hosts, unfinished_split,
 };
 pub use seeds::{env_number, for_each_seed};
 pub use shared_state::SharedState;

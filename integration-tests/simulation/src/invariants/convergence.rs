@@ -83,6 +83,18 @@ pub fn find_membership_divergence<'a>(
     None
 }
 
+/// Whether the next child of a resharding has fewer voters than it should have. No status shows its group.
+pub fn child_lacks_voters(node: &Node) -> bool {
+    let lacks_voters = |map: ClusterMap| {
+        let (child, _) = map.next_child()?;
+        let desired = map.placement(child)?.voters.len();
+        node.replica(child, |status, _| {
+            (status.membership.voters.iter()).any(|voters| voters.len() < desired)
+        })
+    };
+    node.map().and_then(lacks_voters).unwrap_or(false)
+}
+
 /// Finds a difference between nodes or replicas. Returns `None` if `hosts` nodes are ready and the
 /// replicas of each shard are equal.
 pub fn find_divergence<'a>(

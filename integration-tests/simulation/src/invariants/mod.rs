@@ -49,7 +49,10 @@ mod unique_node_ids;
 
 pub use self::{
     atomic_commitment::AtomicCommitment,
-    convergence::{find_divergence, find_membership_divergence, replica_hosts, unfinished_split},
+    convergence::{
+        child_lacks_voters, find_divergence, find_membership_divergence, replica_hosts,
+        unfinished_split,
+    },
     election_safety::ElectionSafety,
     honest_status::HonestStatus,
     kept_copies::KeptCopies,

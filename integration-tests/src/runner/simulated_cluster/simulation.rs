@@ -18,8 +18,8 @@ use trandb_database::memory::MemoryBudget;
 use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
     AdminAction, Driver, Fault, HonestStatus, Hosts, Invariants, ProcessFault, SharedState,
-    find_divergence, find_membership_divergence, ledger::Ledger, replica_hosts, unfinished_split,
-    with_seed,
+    child_lacks_voters, find_divergence, find_membership_divergence, ledger::Ledger, replica_hosts,
+    unfinished_split, with_seed,
 };
 
 use super::{
@@ -469,8 +469,10 @@ impl Simulation<'_> {
     /// Whether a process may end. Only one may be missing, since the cluster needs a majority.
     fn can_spare_process(&self) -> bool {
         let members = self.expected_members();
+        let cluster = self.cluster.lock();
         self.stopping.is_empty()
-            && find_membership_divergence(self.cluster.lock().nodes(), members).is_none()
+            && find_membership_divergence(cluster.nodes(), members).is_none()
+            && !cluster.nodes().any(|(_, node)| child_lacks_voters(node))
     }
 
     fn crash(&mut self, host: usize, back_ms: u64) {
