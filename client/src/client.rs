@@ -255,8 +255,8 @@ impl Client {
     }
 }
 
-/// Recovery waits for unresponsive nodes and for elections.
-const RECOVER_TIMEOUT_MIN: Duration = Duration::from_secs(20);
+/// Recovery waits for unresponsive nodes and for elections. The server gives up after 20 s.
+const RECOVER_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

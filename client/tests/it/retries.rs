@@ -210,7 +210,7 @@ async fn recover_is_sent_once_with_long_timeout() {
     let begun = tokio::time::Instant::now();
     let error = script.client().recover(&["n2"]).await;
     let error = error.expect_err("never answered");
-    assert_eq!((begun.elapsed(), error.tries()), (ms(20_000), 1));
+    assert_eq!((begun.elapsed(), error.tries()), (ms(30_000), 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -113,9 +113,8 @@ impl From<RequestError> for ShardError {
 /// The shortest timeout of an operation, since its shard may have to elect a leader first.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 
-/// The shortest timeout of a recovery, which waits for unresponsive nodes and for the members
-/// group.
-const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+/// The shortest timeout of a recovery. It asks all nodes about ten times, and waits a second for a silent one each time.
+const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 
 impl Shards for ReplicatedShards {
     fn is_replicated(&self) -> bool {

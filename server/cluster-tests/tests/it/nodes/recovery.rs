@@ -199,9 +199,16 @@ async fn isolated_nodes_learn_of_a_recovery_when_the_network_is_back() {
     assert_eq!(cluster.read(1, "k").await.value, value("new"));
 }
 
-/// The map still places the shard on its silent nodes, and clients keep calling.
 #[tokio::test(start_paused = true)]
 async fn all_nodes_find_a_survivor_that_is_no_desired_voter() {
+    // In a single run, the map may settle in a gap between two clients.
+    for _ in 0..3 {
+        recover_beside_refused_clients().await;
+    }
+}
+
+/// The map still places the shard on its silent nodes, and clients keep calling.
+async fn recover_beside_refused_clients() {
     let cluster = Cluster::new(5).with(|config| config.dead_after = Duration::from_mins(5));
     let cluster = cluster.run().await;
     let (dead, left): (Vec<_>, Vec<_>) =
@@ -209,14 +216,14 @@ async fn all_nodes_find_a_survivor_that_is_no_desired_voter() {
     sleep(Duration::from_secs(3)).await;
     cluster.network.isolate(&dead);
     let names: Vec<_> = dead.into_iter().map(name).collect();
-    let clients = (0..50).map(async |number| {
-        sleep(Duration::from_millis(23 * number)).await;
+    let clients = (0..500).map(async |number| {
+        sleep(Duration::from_millis(3 * number)).await;
         loop {
             let _ = cluster.execute(left[1], &put("k", "v")).await;
             sleep(Duration::from_millis(5)).await;
         }
     });
-    let recovery = cluster.node(left[0]).recover(&names, &[SHARD], after(10));
+    let recovery = cluster.node(left[0]).recover(&names, &[SHARD], after(20));
     tokio::select! {
         recovered = recovery => drop(recovered.expect("recovered")),
         _ = join_all(clients) => {}
