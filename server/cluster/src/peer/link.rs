@@ -550,6 +550,8 @@ impl LinkTask {
             state.has_hung_up = false;
             state.broken = false;
             state.silent_since = Instant::now();
+            // The Hello counts. A call that has waited for the connection may have too little time left for an answer.
+            state.heard_at = Some(state.silent_since);
         }
         let put_batch = |output: &mut _| {
             let mut state = self.link.state();

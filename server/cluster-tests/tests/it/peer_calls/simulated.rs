@@ -204,6 +204,26 @@ fn half_open_connection_closes_at_first_deadline() {
     });
 }
 
+/// Otherwise a far peer is never reached: each new connection would end with the call that has waited for it.
+#[test]
+fn connection_stays_while_deadlines_allow_a_round_trip() {
+    let mut sim = simulation(1);
+    serve(&mut sim, identity(2), echoing());
+    run(sim, async {
+        let round_trip_ms = 2 * u64::try_from(LATENCY.as_millis()).expect("short");
+        for ms in round_trip_ms + 3..4 * round_trip_ms {
+            let network = SimulatedNetwork::default();
+            let (peers, to) = (Peers::new(network.clone(), identity(1)), server(2));
+            let mut last = Err(SENT);
+            for _ in 0..4 {
+                last = peers.call(&to, request("a"), deadline_in_ms(ms)).await;
+            }
+            let connections = network.0.load(Ordering::Relaxed);
+            assert_eq!((last, connections), (Ok(Bytes::from("a")), 1), "{ms} ms");
+        }
+    });
+}
+
 #[test]
 fn unresponsive_peer_fails_all_its_calls() {
     let mut sim = simulation(3);
@@ -213,6 +233,8 @@ fn unresponsive_peer_fails_all_its_calls() {
     });
     run(sim, async {
         let (peers, to) = (peers(1), server(2));
+        let connecting = peers.call(&to, request(""), deadline_in_ms(50)).await;
+        assert_eq!(connecting, Err(SENT));
         let (begun, patient) = (Instant::now(), deadline_in_ms(60_000));
         let (first, second) = tokio::join!(
             peers.call(&to, request("a"), deadline_in_ms(200)),
