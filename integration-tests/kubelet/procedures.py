@@ -72,8 +72,7 @@ class Procedures:
 
         release.kubectl("delete", "secret", "--selector=owner=helm,name=trandb,status=pending-rollback")
         release.upgrade(f"image={IMAGE},updateStrategy=OnDelete,drainDelaySeconds=5,adminPod=true", waits=False)
-        release.kubectl("delete", "pod/trandb-1")
-        release.wait_for_pods(3)
+        release.replace_pods("trandb-1")
         release.upgrade("updateStrategy=RollingUpdate")
         self._check_pods(IMAGE)
 
@@ -148,8 +147,7 @@ class Procedures:
         release.install(f"image={IMAGE},drainDelaySeconds=0")
         release.trandb("restore", "-", pod="trandb-0", stdin=self._backup)
         release.upgrade("tls.peerSecret=peer", waits=False)
-        release.kubectl("delete", "pods", NODES)
-        release.wait_for_pods(3)
+        release.replace_pods(NODES)
         assert entries(release.trandb("export", pod="trandb-0")) == entries(self._release.trandb("export"))
 
     def _perform_under_load(self, procedure: Callable[[], None]) -> Tally:

@@ -62,6 +62,12 @@ class Release:
         """Returns the pods of the nodes, in their order."""
         return [Pod(item) for item in json.loads(self.kubectl("get", "pods", NODES, "--output=json"))["items"]]
 
+    def replace_pods(self, selector: str) -> None:
+        """Deletes pods, and waits for their successors. kubectl's own wait can hang when a pod's name exists again."""
+        count = len(self.pods())
+        self.kubectl("delete", "pods", selector, "--wait=false")
+        self.wait_for_pods(count)
+
     def wait_for_pods(self, count: int) -> None:
         wait_until(lambda: [pod.is_ready for pod in self.pods()] == [True] * count, f"{count} ready pods")
 
