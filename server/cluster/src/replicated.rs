@@ -113,7 +113,7 @@ impl From<RequestError> for ShardError {
 /// The shortest timeout of an operation, since its shard may have to elect a leader first.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 
-/// The shortest timeout of a recovery. It asks all nodes about ten times, and waits a second for a silent one each time.
+/// The shortest timeout of a recovery. It asks all nodes about ten times, and each time waits 1 s for silent ones.
 const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 
 impl Shards for ReplicatedShards {

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
-use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
+use trandb_database::{
+    cluster_admin::ClusterAdmin as _,
+    protocol::{CLUSTER_EPOCHS, SUPPORTED},
+};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
 use super::cluster::{Cluster, SHARD, after, name, put, throughout, value, within};
@@ -213,6 +216,7 @@ async fn recover_beside_refused_clients() {
     let cluster = cluster.run().await;
     let (dead, left): (Vec<_>, Vec<_>) =
         (0..5).partition(|at| cluster.node(*at).should_hold(SHARD));
+    let database = cluster.database(left[0]).await;
     sleep(Duration::from_secs(3)).await;
     cluster.network.isolate(&dead);
     let names: Vec<_> = dead.into_iter().map(name).collect();
@@ -223,7 +227,8 @@ async fn recover_beside_refused_clients() {
             sleep(Duration::from_millis(5)).await;
         }
     });
-    let recovery = cluster.node(left[0]).recover(&names, &[SHARD], after(20));
+    // A request's usual deadline is too short for a recovery, so the server extends it.
+    let recovery = database.shards().recover(&names, &[SHARD], after(1));
     tokio::select! {
         recovered = recovery => drop(recovered.expect("recovered")),
         _ = join_all(clients) => {}

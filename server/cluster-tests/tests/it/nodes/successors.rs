@@ -275,10 +275,16 @@ async fn status_warns_until_each_node_has_its_copy() {
     cluster.crash(&[0, 1]);
     cluster.recover(2, &[0, 1]).await.expect("recovered");
     sleep(Duration::from_secs(3)).await;
+    // The copy to a far node takes many rounds of probes.
+    cluster.network.move_away(0);
     cluster.start_all();
-    within(20, "the status is well", || {
-        let status = cluster.status(2);
-        status.problems.is_empty() && !status.members.iter().any(|it| it.suspect)
+    within(20, "the status names the far node", || {
+        cluster.problems(2).iter().any(|it| it == "n1 replica_lags")
+    })
+    .await;
+    assert!(!has_copy(&cluster, 0));
+    within(60, "the warnings end", || {
+        !cluster.problems(2).iter().any(|it| it.ends_with("lags"))
     })
     .await;
     assert!(has_copy(&cluster, 0) && has_copy(&cluster, 1));
