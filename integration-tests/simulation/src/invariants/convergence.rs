@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trandb_cluster::{
-    cluster_map::ClusterMap,
+    cluster_map::{ClusterMap, MemberState},
     group::Role,
     ids::NodeId,
     node::{GroupStatus, Node, NodeStatus},
@@ -42,8 +42,8 @@ pub fn replica_hosts<'a>(
         .collect()
 }
 
-/// Finds a member that is missing or not ready, or a group without its desired voters. Returns
-/// `None` if `hosts` nodes agree.
+/// Finds a member that is missing, not ready or shown as left, or a group without its desired voters.
+/// Returns `None` if `hosts` nodes agree.
 pub fn find_membership_divergence<'a>(
     nodes: impl Iterator<Item = (usize, &'a Node)> + Clone,
     hosts: usize,
@@ -62,6 +62,9 @@ pub fn find_membership_divergence<'a>(
             "members and live nodes differ: {:?}, {alive:?}",
             map.members()
         ));
+    }
+    if let Some(member) = (map.members().values()).find(|it| it.state == MemberState::Left) {
+        return Some(format!("{} runs, but has left", member.info.name));
     }
     for (host, status) in &all {
         let is_as_desired = |group: &GroupStatus| {

@@ -210,7 +210,7 @@ impl MemberBuilder {
         let creations = self.spawn_replica_creator(&groups, &factory);
         let (peer_health_sender, peer_health) = watch::channel(PeerHealth::default());
         self.spawn_reconciler(&groups, peer_health.clone());
-        let admission = self.spawn_prober(me, &groups, peer_health_sender);
+        let admission = self.spawn_prober(me, &groups, peer_health_sender, &has_caught_up);
         let diverged = self.spawn_consistency_check(&groups);
         self.spawn_replica_loops(&groups, Arc::clone(&factory));
         let shortages = self.config.settings.ceiling.shortages();
@@ -386,6 +386,7 @@ impl MemberBuilder {
         me: MemberId,
         groups: &Arc<Groups>,
         peer_health: watch::Sender<PeerHealth>,
+        has_caught_up: &Arc<AtomicBool>,
     ) -> AdmissionControl {
         let (full_disks_sender, full_disks) = watch::channel(BTreeSet::new());
         let peer_memory = Arc::new(PeerMemory::default());
@@ -396,6 +397,7 @@ impl MemberBuilder {
             peers: Arc::clone(&self.peers),
             client: Arc::clone(&self.client),
             lifecycle: Arc::clone(&self.lifecycle),
+            has_caught_up: Arc::clone(has_caught_up),
             clock: self.clock.clone(),
             peer_memory: Arc::clone(&peer_memory),
             full_disks: full_disks_sender,

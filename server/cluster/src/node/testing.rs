@@ -8,7 +8,7 @@ use trandb_engine::{Command, Shard, ShardId};
 
 use super::{
     AdminError, Node, Router,
-    membership::admin_command::AdminCommand,
+    membership::{admin_command::AdminCommand, handover},
     peer_request::{ForwardedRequest, PeerRequest},
     recovery::begin_members_epoch,
     replicas::replica::Replica,
@@ -79,6 +79,12 @@ impl Node {
             Err(RouteError::NotLeader(None)) => false,
             Err(error) => panic!("{error:?}"),
         }
+    }
+
+    /// Writes this node's leave to the map, as a late message of its earlier process does.
+    pub async fn announce_leave(&self) {
+        let groups = self.groups().expect("a member");
+        handover::announce_leave(groups, &self.peers, Instant::now() + TIMEOUT).await;
     }
 
     /// Recovers only the members group, like a command that is interrupted. That group must have no active leader.

@@ -63,6 +63,27 @@ async fn stopped_node_hands_over_and_keeps_its_shards() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn running_node_is_up_whenever_its_leave_arrives() {
+    let cluster = Cluster::new(4).with_shards(2, 3).on_disks(Fsync::Always);
+    let mut cluster = cluster.run().await;
+    for (at, delay_ms) in [(0, 0), (1, 700), (3, 5_000)] {
+        let before = cluster.member(2, at);
+        cluster.stop(at).await;
+        cluster.start(at);
+        within(10, "it is back", || cluster.member(2, at) == before).await;
+        sleep(Duration::from_millis(delay_ms)).await;
+
+        let version = cluster.status(2).map_version;
+        cluster.node(at).announce_leave().await;
+        within(10, "it has left, and is back again", || {
+            cluster.status(2).map_version > version + 1 && cluster.member(2, at) == before
+        })
+        .await;
+        cluster.settle().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_node_is_ready_once_it_holds_its_share() {
     let mut cluster = Cluster::new(3).with_shards(4, 3).run().await;
     let new = cluster.add();

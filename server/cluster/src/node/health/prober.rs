@@ -5,7 +5,14 @@
 //! [clock](trandb_database::clock) from falling behind, the [free memory](super::memory) of the responder, and the
 //! owner of this node's name, which tells of an [eviction](crate::node::membership::eviction).
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
@@ -30,7 +37,7 @@ use crate::{
             bootstrap_client::{BootstrapClient, member_health},
             departures,
             eviction::{fetch_maps, fetch_newest_map, suggests_eviction},
-            upgrade,
+            handover, upgrade,
         },
         recovery::{accept_map, accept_recovery, tell_recovery},
         replicas::{groups::Groups, retirement},
@@ -55,6 +62,8 @@ pub(crate) struct Prober {
     pub(crate) peers: Arc<Peers>,
     pub(crate) client: Arc<BootstrapClient>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    /// Whether this node has caught up after its start. Only then it may announce that it is up.
+    pub(crate) has_caught_up: Arc<AtomicBool>,
     pub(crate) clock: Clock,
     pub(crate) local_health: Arc<LocalHealth>,
     pub(crate) peer_memory: Arc<PeerMemory>,
@@ -118,6 +127,9 @@ impl Prober {
             let now = Instant::now();
             self.record(now, &probes, stored);
             liveness::update_map(&self.groups, self.detector.liveness(now)).await;
+            if self.has_caught_up.load(Ordering::Relaxed) && !self.lifecycle.is_stopping() {
+                handover::renew_return(&self.groups, &self.peers).await;
+            }
             self.retire_departed().await;
             self.update_map(probes).await;
             if let Some(reason) = self.groups.eviction()

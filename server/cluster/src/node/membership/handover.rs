@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster_map::{MapCommand, MemberState},
+    cluster_map::{MapCommand, Member, MemberState},
     group::{Group as _, ProposeError, RaftGroup, Role, StateMachine},
     ids::NodeId,
     limits::{DRAIN_TIMEOUT, HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT},
@@ -35,7 +35,7 @@ pub(crate) async fn leave(groups: &Groups, peers: &Peers, deadline: Instant) {
 
 /// Writes to the cluster map that this node leaves, so that the others need not detect it. Does
 /// nothing without a leader of the members group.
-async fn announce_leave(groups: &Groups, peers: &Peers, deadline: Instant) {
+pub(crate) async fn announce_leave(groups: &Groups, peers: &Peers, deadline: Instant) {
     let deadline = deadline.min(Instant::now() + DRAIN_TIMEOUT);
     let leave = MapCommand::Leave { node: groups.node };
     let left = groups.members_group().propose(leave, deadline).await;
@@ -60,6 +60,16 @@ pub(crate) async fn announce_return(groups: &Groups, peers: &Peers) -> bool {
     };
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
     peer_request::send(peers, &leader, &PeerRequest::Return(info), deadline).await == Some(true)
+}
+
+/// Announces the return again if the map says that this running node has left. The network can deliver the leave of an
+/// earlier process after the return, and a recovery can begin from a map that has missed the return.
+pub(crate) async fn renew_return(groups: &Groups, peers: &Peers) {
+    let has_left = |member: &Member| member.state == MemberState::Left;
+    // A node that has gone on at another address is not this process.
+    if groups.map(|map| map.member(groups.node).is_some_and(has_left)) && !groups.is_moving() {
+        announce_return(groups, peers).await;
+    }
 }
 
 /// Transfers the leadership of every group that this node leads, if another voter is up.
