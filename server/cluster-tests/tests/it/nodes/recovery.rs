@@ -46,6 +46,22 @@ async fn most_complete_replica_goes_on_whichever_node_is_asked() {
     assert_eq!(cluster.recover(4, &[0, 1, 3]).await, Ok(Vec::new()));
 }
 
+/// A follower still hears its leader for a while after the others have died.
+#[tokio::test(start_paused = true)]
+async fn follower_of_a_surviving_leader_recovers_at_any_moment() {
+    for delay_ms in [0, 400, 800, 1_500] {
+        let mut cluster = Cluster::new(5).with_shards(1, 5).run().await;
+        cluster.write(1, "k", "v").await;
+        assert_eq!(cluster.status(1).groups[0].leader, Some(NodeId(1)));
+        cluster.crash(&[2, 3, 4]);
+        sleep(Duration::from_millis(delay_ms)).await;
+
+        let recovered = cluster.recover(1, &[2, 3, 4]).await;
+        assert_eq!(recovered.map(|it| it.len()), Ok(2), "after {delay_ms} ms");
+        assert_eq!(cluster.read(1, "k").await.value, value("v"));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn removed_node_must_answer_or_be_named() {
     let mut cluster = Cluster::new(3).run().await;

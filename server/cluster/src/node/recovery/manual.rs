@@ -278,8 +278,10 @@ impl ManualRecovery<'_> {
         peer_request::send(self.peers, to, &request, deadline).await == Some(true)
     }
 
+    /// Waits for a leader in the epoch that this recovery has begun, if any. The old leader may still be heard.
     async fn wait_for_members_leader(&self) -> Result<(), AdminError> {
-        while !self.groups.has_members_leader() {
+        let begun = self.recovered.first().map_or(Epoch::FIRST, |it| it.epoch);
+        while self.groups.members_group().epoch() < begun || !self.groups.has_members_leader() {
             if Instant::now() >= self.deadline {
                 return Err(AdminError::Unknown);
             }
