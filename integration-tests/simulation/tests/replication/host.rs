@@ -259,7 +259,8 @@ async fn recover_and_verify(node: &Node, world: &Shared) -> Result<(), String> {
         let departing = map.departing().keys().filter(|node| Some(**node) != me);
         dead.extend(departing.map(ToString::to_string));
     }
-    let recovered = node.recover(&dead, &[], Instant::now() + Duration::from_secs(5));
+    // The server gives a recovery as long.
+    let recovered = node.recover(&dead, &[], Instant::now() + Duration::from_secs(20));
     let recovered = recovered.await.map_err(|error| error.to_string())?;
     let router = node.joined().await.ok_or("the node has stopped")?;
     let counters = world.lock().ledger.acknowledged();
