@@ -175,10 +175,12 @@ impl Fact<'_> {
                 |event| matches!(&event.changes[..], [only] if only.kind == ChangeKind::Expire),
             )
         };
-        if let Some(key) = self
-            .keys()
-            .iter()
-            .find_map(|range| store.first_due(range, now))
+        // A count leaves out the due keys, like a view. Their sweep may come later, with keys that are not due yet.
+        let is_count = matches!(self, Self::HasCount(..) | Self::HasAbout(..));
+        let ranges = self.keys();
+        let mut stored = ranges.iter().flat_map(|range| store.range(range));
+        if let Some((key, _)) =
+            stored.find(|(key, entry)| entry.is_due(now) && (!is_count || awaits_expiry(key)))
         {
             return Err(format!("a response depends on the expired key {key:?}"));
         }
@@ -203,7 +205,10 @@ impl Fact<'_> {
                 "a response names the wrong version",
             ),
             Self::HasCount(ranges, count) => {
-                let entries = || ranges.iter().flat_map(|range| store.range(range));
+                let entries = || {
+                    let stored = ranges.iter().flat_map(|range| store.range(range));
+                    stored.filter(|(_, entry)| !entry.is_due(now))
+                };
                 let certain = entries()
                     .filter(|(key, entry)| !entry.may_be_due(now) || awaits_expiry(key))
                     .count();
@@ -217,7 +222,7 @@ impl Fact<'_> {
                     ranges
                         .iter()
                         .flat_map(|range| store.range(range))
-                        .filter(|(key, _)| !restless.contains(key))
+                        .filter(|(key, entry)| !restless.contains(key) && !entry.is_due(now))
                 };
                 let certain = resting()
                     .filter(|(_, entry)| !store.may_vanish(entry, now))

@@ -315,6 +315,26 @@ fn expired_key_fails_no_condition() {
 }
 
 #[test]
+fn count_leaves_out_a_due_key_before_its_sweep() {
+    let ttl = Some(Ttl {
+        seconds: 1,
+        is_held: false,
+    });
+    for is_consistent in [false, true] {
+        let count = Query::Count {
+            range: Range::prefix("w/"),
+            is_consistent,
+        };
+        let history = |keys| {
+            let written = new().commit(0, of(Write::Put(KEY.into(), "1".into(), ttl, None)), "1");
+            let reply = Reply::Count(keys, is_consistent);
+            written.call(1_100, Call::Read(count.clone(), None), reply)
+        };
+        assert_tells_apart(history, 0, 1, "a wrong count");
+    }
+}
+
+#[test]
 fn versions_increase() {
     assert_tells_apart(
         |second| new().put(0, "9").put(100, second),
