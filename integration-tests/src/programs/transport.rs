@@ -1,11 +1,15 @@
 //! A transport that loses requests and responses, and cuts streams at any byte.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use fastrand::Rng;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, Response};
+use tokio::time::Instant;
 use trandb_client::{BodyStream, Endpoint, Transport, TransportError};
 use trandb_model::coverage;
 
@@ -14,10 +18,15 @@ use crate::{
     faults::network::{Backend, Upload},
 };
 
+/// The time for which a transport cuts streams. A watch resumes only between transactions, so under frequent cuts a
+/// transaction of many events may never arrive.
+const CUTS_FOR: Duration = Duration::from_mins(10);
+
 pub(super) struct LossyTransport<D> {
     backend: Arc<D>,
     rng: Mutex<Rng>,
     loss_percent: u8,
+    cuts_until: Instant,
     tally: Tally,
 }
 
@@ -27,6 +36,7 @@ impl<D> LossyTransport<D> {
             backend,
             rng: Mutex::new(rng),
             loss_percent,
+            cuts_until: Instant::now() + CUTS_FOR,
             tally,
         }
     }
@@ -89,9 +99,10 @@ impl<D: Backend> Transport for LossyTransport<D> {
             request
         };
         self.tally.cover(coverage::of_request(&request));
+        let cuts_until = self.cuts_until;
         let cut = move |chunk: Result<Bytes, TransportError>| {
             stream::iter(match chunk {
-                Ok(bytes) if rng.u8(..100) < loss_percent => {
+                Ok(bytes) if rng.u8(..100) < loss_percent && Instant::now() < cuts_until => {
                     tally.count("watch cut");
                     vec![Ok(bytes.slice(..rng.usize(..=bytes.len()))), Err(lost())]
                 }
