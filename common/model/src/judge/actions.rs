@@ -157,6 +157,23 @@ impl Fact<'_> {
         }
     }
 
+    /// Fails if the fact depends on a key that must have expired.
+    fn check_due_keys(
+        &self,
+        store: &Store,
+        now: Now,
+        awaits_expiry: impl Fn(&Key) -> bool,
+    ) -> Result<(), String> {
+        // A count leaves out the due keys, like a view. Their sweep may come later, with keys that are not due yet.
+        let is_count = matches!(self, Self::HasCount(..) | Self::HasAbout(..));
+        let ranges = self.keys();
+        let mut stored = ranges.iter().flat_map(|range| store.range(range));
+        match stored.find(|(key, entry)| entry.is_due(now) && (!is_count || awaits_expiry(key))) {
+            Some((key, _)) => Err(format!("a response depends on the expired key {key:?}")),
+            None => Ok(()),
+        }
+    }
+
     /// Checks the fact. `has_happened` tells for each of the `events` whether it has happened.
     pub(super) fn check(
         &self,
@@ -175,15 +192,7 @@ impl Fact<'_> {
                 |event| matches!(&event.changes[..], [only] if only.kind == ChangeKind::Expire),
             )
         };
-        // A count leaves out the due keys, like a view. Their sweep may come later, with keys that are not due yet.
-        let is_count = matches!(self, Self::HasCount(..) | Self::HasAbout(..));
-        let ranges = self.keys();
-        let mut stored = ranges.iter().flat_map(|range| store.range(range));
-        if let Some((key, _)) =
-            stored.find(|(key, entry)| entry.is_due(now) && (!is_count || awaits_expiry(key)))
-        {
-            return Err(format!("a response depends on the expired key {key:?}"));
-        }
+        self.check_due_keys(store, now, awaits_expiry)?;
         let (holds, anomaly) = match self {
             Self::Shows(view) => {
                 store.compare(view, now)?;
