@@ -48,6 +48,6 @@ pub use self::{
         Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey, compare,
         is_bookkeeping, promote, release_keys,
     },
-    restore::{Origin, RestoreRecord, Resume, claims_of, rehearse_restore, restore},
+    restore::{Origin, RestoreRecord, Resume, claims_of, patiently, rehearse_restore, restore},
     time::{CLOCK_SKEW_MAX, Time},
 };

@@ -18,11 +18,11 @@ use trandb_client::{Client, Entry};
 
 use self::{
     mark::{Found, Mark},
-    patience::patiently,
     verification::{Expected, count_keys},
 };
 pub use self::{
     mark::{Resume, claims_of},
+    patience::patiently,
     record::RestoreRecord,
 };
 use crate::{

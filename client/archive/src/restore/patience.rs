@@ -13,7 +13,7 @@ const WAIT_MAX: Duration = Duration::from_mins(10);
 const DELAY_MS: u64 = 1_000;
 
 /// Repeats `request` while the target refuses it as `overloaded`.
-pub(super) async fn patiently<T, E: Into<Error>, F: IntoFuture<Output = Result<T, E>>>(
+pub async fn patiently<T, E: Into<Error>, F: IntoFuture<Output = Result<T, E>>>(
     request: impl Fn() -> F,
 ) -> Result<T, Error> {
     let deadline = Instant::now() + WAIT_MAX;
