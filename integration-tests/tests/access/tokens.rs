@@ -376,8 +376,21 @@ async fn audit_log_has_refusals_and_administration() {
         .remove_member("n1")
         .await
         .expect_err("no cluster");
-    server.signal(Signal::SIGTERM);
-    server.wait_for_exit().await;
+    let commit = |action| {
+        let claim = json!({ "id": "00000000000000aa", "prefix": "a/", "purpose": "mirror", "action": action });
+        Request::post("/transactions", json!({ "claim": claim }).to_string())
+            .header("content-type", "application/json")
+    };
+    for action in ["take", "use"] {
+        send(&server, "admin", commit(action)).await;
+    }
+    // Without tokens the fast path takes transactions.
+    let mut open = secrets.start("--audit-log @audit");
+    for server in [&mut server, &mut open] {
+        send_request(server.address(), &commit("end")).await;
+        server.signal(Signal::SIGTERM);
+        server.wait_for_exit().await;
+    }
     let log = secrets.read("audit");
     assert!(
         !log.contains("secret") && !server.log().contains("secret"),
@@ -399,7 +412,11 @@ async fn audit_log_has_refusals_and_administration() {
         ["refusal", null, "/keys/k", 401],
         ["refusal", "monitor", "/backup", 403],
         ["administration", "admin", "/cluster/remove?member=n1", 409],
+        ["claim", "admin", "/transactions", 200],
+        ["refusal", null, "/transactions", 401],
+        ["claim", null, "/transactions", 200],
     ]);
+    assert!(log.contains(r#""action":"end","claim":{"id":"00000000000000aa""#));
     assert_eq!(lines.collect::<Value>(), expected);
 }
 

@@ -54,7 +54,7 @@ pub trait Service: Clone + Send + Sync + Unpin + 'static {
     ) -> impl Future<Output = Result<Reply, Rejection>> + Send;
 
     /// Returns the handler of a transaction whose whole `body` has arrived. Returns `None` and does nothing if the
-    /// body is invalid or forbidden.
+    /// body is invalid or forbidden, or if it changes a claim.
     fn begin_commit(
         &self,
         head: CommitHead,

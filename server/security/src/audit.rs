@@ -1,4 +1,4 @@
-//! The audit log: one line of JSON for each refusal and each administrative request.
+//! The audit log: one line of JSON for each refusal, each administrative request, and each change of a claim.
 //!
 //! A line has neither the body nor the credentials of its request.
 
@@ -8,7 +8,7 @@ use std::{
     net::SocketAddr,
     num::NonZeroU32,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, SystemTime},
 };
 
@@ -16,14 +16,17 @@ use anyhow::{Context as _, anyhow};
 use http::{Method, Response, StatusCode, request};
 use serde_json::{Value, json};
 use tracing::warn;
-use trandb_common::Problem;
+use trandb_common::{
+    Problem,
+    claim::{Claim, ClaimAction},
+};
 use trandb_storage::{OpenError, private};
 use trandb_telemetry::{logging::LineWriter, metrics::ErrorCodeLabel, rate::LineLimit};
 
 use super::Principal;
 
-/// A flood of refusals must neither fill the disk nor displace the lines of administration.
-const REFUSALS_PER_SECOND: NonZeroU32 = NonZeroU32::new(100).expect("not zero");
+/// A flood of refusals or claims must neither fill the disk nor displace the lines of administration.
+const LINES_PER_SECOND: NonZeroU32 = NonZeroU32::new(100).expect("not zero");
 
 /// Longer paths and reasons are truncated.
 const TEXT_CHARS_MAX: usize = 256;
@@ -33,6 +36,7 @@ const TEXT_CHARS_MAX: usize = 256;
 pub struct AuditLog {
     writer: LineWriter,
     refusals: LineLimit,
+    claims: LineLimit,
 }
 
 impl AuditLog {
@@ -58,7 +62,8 @@ impl AuditLog {
         };
         Ok(Arc::new(Self {
             writer,
-            refusals: LineLimit::new(REFUSALS_PER_SECOND),
+            refusals: LineLimit::new(LINES_PER_SECOND),
+            claims: LineLimit::new(LINES_PER_SECOND),
         }))
     }
 
@@ -87,6 +92,7 @@ impl AuditLog {
             status: None,
             code: None,
             reason: None,
+            claim: AuditedClaim::default(),
         }
     }
 
@@ -120,7 +126,12 @@ pub struct AuditEntry {
     status: Option<StatusCode>,
     code: Option<ErrorCodeLabel>,
     reason: Option<String>,
+    /// The handler of a transaction gets a clone, because only it knows the body.
+    pub claim: AuditedClaim,
 }
+
+/// The claim that a request takes or ends.
+pub type AuditedClaim = Arc<OnceLock<(Claim, ClaimAction)>>;
 
 impl AuditEntry {
     /// Adds the first sentence of a refusal that precedes the handler.
@@ -147,6 +158,8 @@ impl AuditEntry {
             "status": self.status.map(u16::from),
             "code": self.code.as_ref().map(|code| &code.0),
             "reason": self.reason,
+            "claim": self.claim.get().map(|(claim, _)| claim),
+            "action": self.claim.get().map(|(_, action)| action),
             "suppressed": suppressed,
         }));
     }
@@ -162,6 +175,10 @@ impl Drop for AuditEntry {
         );
         if self.is_administration {
             self.write("administration", 0);
+        } else if !is_refusal && self.claim.get().is_some() {
+            if let Some(suppressed) = self.log.claims.admit() {
+                self.write("claim", suppressed);
+            }
         } else if is_refusal && let Some(suppressed) = self.log.refusals.admit() {
             self.write("refusal", suppressed);
         }

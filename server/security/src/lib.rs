@@ -23,7 +23,7 @@ use trandb_common::{ErrorCode, Problem};
 use trandb_database::usage::UsageExchange;
 
 pub use self::{
-    audit::{AuditEntry, AuditLog},
+    audit::{AuditEntry, AuditLog, AuditedClaim},
     fair_shares::{Share, Turn, Unfinished},
     origins::{Cors, OriginPolicy},
     tarpit::{Penalty, Tarpit},

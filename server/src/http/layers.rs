@@ -98,6 +98,10 @@ impl<S: Shards> App<S> {
                 .with_reason(refusal.as_deref())
         });
 
+        if let Some(entry) = &audited {
+            head.extensions.insert(Arc::clone(&entry.claim));
+        }
+
         let is_restricted = || access.tokens.is_some() || access.tls.clients.is_some();
         let penalty = (!is_admitted && is_restricted()).then(|| {
             self.inner.tarpit.charge(

@@ -52,7 +52,7 @@ use trandb_database::{Database, Shards, ValueWithTtl};
 use trandb_engine::Reply;
 use trandb_http::{
     Arrival, HandlerFuture, Service,
-    commit_request::CommitHead,
+    commit_request::{CommitHead, parse_body},
     headers,
     in_flight::{InFlightBytes, Permit},
     json, key_segment, rejected,
@@ -281,7 +281,12 @@ impl<S: Shards> Service for App<S> {
         if body.len() as u64 > self.inner.settings.limits.transaction_body_bytes_max {
             return None;
         }
-        transactions::begin(Arc::clone(&self.inner), head, body, permit, principal).ok()
+        let parsed = parse_body(head, body).ok()?;
+        // Only the layers write the audit log.
+        if transactions::claim_change(&parsed.0).is_some() {
+            return None;
+        }
+        transactions::begin(Arc::clone(&self.inner), head, parsed, permit, principal).ok()
     }
 
     fn is_health_path(path: &str) -> bool {

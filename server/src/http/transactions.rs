@@ -9,6 +9,7 @@ use axum::{
 use http::{Response, request};
 use trandb_common::{
     ErrorCode, Problem, Reason, TransactionId,
+    claim::{Claim, ClaimAction},
     wire::transaction::{Decision, Status, TransactionRequest, TransactionResponse},
 };
 use trandb_database::{
@@ -19,7 +20,9 @@ use trandb_engine::ValidTransaction;
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody,
     commit::{response, result_bytes},
-    commit_request::{CommitHead, Format, parse_body, parse_commit_head, reject_query},
+    commit_request::{
+        Acknowledged, CommitHead, Format, parse_body, parse_commit_head, reject_query,
+    },
     encode::{encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
@@ -27,7 +30,7 @@ use trandb_http::{
     results::Demand,
     upload,
 };
-use trandb_security::{Principal, Right, Unfinished};
+use trandb_security::{AuditedClaim, Principal, Right, Unfinished};
 
 use super::Inner;
 
@@ -66,23 +69,31 @@ pub(super) async fn commit<S: Shards>(
 ) -> Result<Response<ResponseBody>, Rejection> {
     reject_query(request.uri().query())?;
     let head = parse_commit_head(request.headers())?;
+    let audited = request.extensions().get::<AuditedClaim>().cloned();
     let mut body = request.into_body();
     let (bytes, permit) = read_body(&inner, &mut body).await?;
-    let handler = begin(inner, head, &bytes, permit, &principal)?;
+    let parsed = parse_body(head, &bytes)?;
     drop(bytes);
-    handler.await
+    if let Some((audited, (claim, action))) = audited.zip(claim_change(&parsed.0)) {
+        audited.get_or_init(|| (claim.clone(), action));
+    }
+    begin(inner, head, parsed, permit, &principal)?.await
 }
 
-/// Parses and authorizes a transaction, takes its acknowledgements, and returns its handler. After an error nothing has
-/// happened.
+/// The claim that a transaction takes or ends.
+pub(super) fn claim_change(transaction: &TransactionSpec) -> Option<(&Claim, ClaimAction)> {
+    let predicates = transaction.body.predicates();
+    predicates.filter(|all| all.changes_claim())?.claim()
+}
+
+/// Authorizes a transaction, takes its acknowledgements, and returns its handler. After an error nothing has happened.
 pub(super) fn begin<S: Shards>(
     inner: Arc<Inner<S>>,
     head: CommitHead,
-    bytes: &[u8],
+    (transaction, mut acknowledged): (TransactionSpec, Acknowledged),
     permit: Permit,
     principal: &Principal,
 ) -> Result<HandlerFuture, Rejection> {
-    let (transaction, mut acknowledged) = parse_body(head, bytes)?;
     if let Some(problem) = refusal(principal, &transaction.body) {
         return Err(problem.into());
     }
