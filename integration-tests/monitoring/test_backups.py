@@ -48,8 +48,6 @@ def test_restore_is_a_problem_until_its_claim_and_its_key_are_gone(servers, page
 
     trandb("--endpoint", node.url, "claim", "end", RESTORE, "--yes").check_returncode()
     expect(page.locator("#claims")).to_be_hidden()
-    assert "trandb/restore" in node.doctor()[1]["restore_unfinished"]["detail"]
-    trandb("--endpoint", node.url, "delete", "trandb/restore").check_returncode()
     assert node.doctor()[0] == 0
 
 

@@ -26,6 +26,7 @@
 
 mod archive;
 mod blocks;
+mod claims;
 mod database;
 mod digest;
 mod error;
@@ -41,12 +42,13 @@ mod time;
 pub use self::{
     archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, Period, Verified, backup_time},
     blocks::groups,
+    claims::{abandon, list_claims},
     database::Place,
     error::{Error, MirrorError, RestoreError},
     follower::{Follower, Progress},
     mirror::{
-        Comparison, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey, compare,
-        is_bookkeeping, promote, release_keys,
+        Comparison, Consent, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey,
+        compare, is_bookkeeping, promote,
     },
     restore::{Origin, RestoreRecord, Resume, claims_of, patiently, rehearse_restore, restore},
     time::{CLOCK_SKEW_MAX, Time},

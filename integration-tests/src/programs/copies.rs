@@ -10,7 +10,8 @@ use fastrand::Rng;
 use futures_util::future::{join, select};
 use tokio::{sync::watch, time::sleep};
 use trandb_archive::{
-    Archive, Choice, Error, Follower, Mirror, Place, Progress, Resume, Time, promote, restore,
+    Archive, Choice, Consent, Error, Follower, Mirror, Place, Progress, Resume, Time, promote,
+    restore,
 };
 use trandb_client::Client;
 use trandb_database::clock::wall_clock;
@@ -96,7 +97,7 @@ impl Copies<'_> {
                 } else {
                     Resume::No
                 };
-                restore(&target, &mut archive().find(Choice::Last)?, resume).await
+                restore(&target, &mut archive().find(Choice::Last)?, resume, || {}).await
             };
             repeat_after_restarts(try_restore).await
         };
@@ -122,7 +123,8 @@ impl Copies<'_> {
             };
             self.supervise(mirror, &mut rng).await;
             let began = self.timeline.now();
-            let promoted = repeat_after_restarts(async |_| promote(&target, false).await).await;
+            let promoted =
+                repeat_after_restarts(async |_| promote(&target, Consent::None).await).await;
             promoted.is_ok().then_some(began)
         };
         let outcome = target::run(mirroring, (self.timeline, self.tally), of_target).await?;

@@ -153,7 +153,11 @@ async fn token_for_the_keys_of_a_backup_can_restore_it() {
     servers.ok("put app/2 two --ttl 1h");
     servers.ok("backup @backup");
     for command in ["restore @backup", "restore @backup --resume"] {
-        servers.ok(&servers.at_secured(command));
+        let ran = servers.run(&servers.at_secured(command));
+        assert!(
+            ran.code == Some(0) && ran.stderr.contains("no claim"),
+            "{ran:?}"
+        );
     }
     assert_eq!(servers.ok(&servers.at_secured("list")), "app/1\napp/2");
 }

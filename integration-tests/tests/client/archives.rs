@@ -12,8 +12,8 @@ use futures_util::TryStreamExt as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use trandb_archive::{
-    Archive, Error, Follower, Mirror, MirrorError, MirrorProgress, MirrorState, Place, Progress,
-    STATE_KEY, StartOver, Time, promote,
+    Archive, Consent, Error, Follower, Mirror, MirrorError, MirrorProgress, MirrorState, Place,
+    Progress, STATE_KEY, StartOver, Time, promote,
 };
 use trandb_client::{Client, FullChangeOp, KeyRange, Ttl};
 use trandb_common::limits::FULL_WATCHES_MAX;
@@ -481,7 +481,7 @@ async fn mirror_has_every_kind_of_change() {
             .map(Ttl::seconds)
     };
     assert!((Some(3_000)..=Some(3_600)).contains(&ttl().await));
-    promote(&target, false).await.expect("promoted");
+    promote(&target, Consent::None).await.expect("promoted");
     assert!((Some(3_000)..=Some(3_600)).contains(&ttl().await));
     let status = MirrorState::check(&target).await;
     assert!(

@@ -77,8 +77,8 @@ pub enum MirrorError {
     Overtaken,
     /// A promotion has begun or is complete.
     #[error(
-        "the target is promoted, so it is no mirror any more. `trandb mirror promote` completes a promotion that was \
-         interrupted"
+        "the target is promoted, so it is no mirror any more. If the promotion is unfinished, only some keys expire until \
+         `trandb mirror promote` completes it"
     )]
     Promoted,
     /// The database has no state.

@@ -64,10 +64,7 @@ async fn compare_snapshots(
     target: &Client,
     snapshots: &Snapshots,
 ) -> Result<Comparison, Error> {
-    let (opened, database) = (
-        Target::read(target, None).await?,
-        Database::of(source).await?,
-    );
+    let (opened, database) = (Target::read(target).await?, Database::of(source).await?);
     let state = opened.state.ok_or(MirrorError::NoMirror)?;
     if database.id == opened.database.id {
         // Two servers without ids may be the same.
@@ -108,7 +105,7 @@ async fn compare_snapshots(
             })
         };
         match &pair {
-            Pair::Both(one, other)
+            Pair::Both((one, other))
                 if one.value() == other.value() && one.ttl.is_some() == other.ttl.is_some() =>
             {
                 let ttl = other.ttl.map(|ttl| state.true_ttl(&other.key, ttl));
@@ -119,7 +116,7 @@ async fn compare_snapshots(
                 }
             }
             Pair::OnlyInTarget(entry) if is_expiring(entry) && is_changed(&entry.key) => {}
-            Pair::Both(entry, _) | Pair::OnlyInSource(entry) | Pair::OnlyInTarget(entry) => {
+            Pair::Both((entry, _)) | Pair::OnlyInSource(entry) | Pair::OnlyInTarget(entry) => {
                 comparison.add_difference(&entry.key, is_changed(&entry.key));
             }
         }

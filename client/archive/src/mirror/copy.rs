@@ -2,20 +2,20 @@
 //!
 //! Clients may write to the target between the survey and the claim. So a new claim is *tentative*: the copy surveys
 //! the keys again under it, and [decides](super::start) again. The state holds the value that it has replaced
-//! meanwhile, so that any process can [withdraw](Target::withdraw) the claim without a trace.
+//! meanwhile, so that any process can withdraw the claim without a trace.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use tokio::sync::{Notify, watch};
 use trandb_backup::RESTORE_KEY;
-use trandb_client::{KeyInfo, List, Mutation};
+use trandb_client::{KeyInfo, List, Mutation, TransactionOps, claim::ClaimAction};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
     Mirror, MirrorProgress, Report,
     expiry::held_ttl,
     pairs::{Pair, Pairs},
-    start::{Facts, Standing, Survey, decide},
+    start::{Facts, Standing, Survey, check_confirmed},
     state::{MirrorState, state_key},
     step::Step,
     target::Target,
@@ -24,6 +24,7 @@ use crate::{
     database::Database,
     digest::{Digest, hash},
     error::{Error, MirrorError},
+    restore,
     source::{self, Base, Changes},
 };
 
@@ -48,7 +49,9 @@ impl Mirror {
             report(MirrorProgress::Copying(survey));
             if RESTORE_KEY.starts_with(&self.prefix) {
                 // The keys of an unfinished restore are replaced.
-                target.delete_restore_record().await?;
+                let mut operations = TransactionOps::default();
+                operations.writes.push(restore::delete_record());
+                target.transact(operations, ClaimAction::Use, None).await?;
             }
             if survey.deleted > 0 {
                 delete_surplus(self.pairs(&base.snapshot().list("")), target).await?;
@@ -78,11 +81,12 @@ impl Mirror {
         facts.source_fate = target.fate_of_source(source);
         let keys = base.snapshot().list("");
         let mut survey = self.survey(&keys, source, target).await?;
-        decide(&facts, Some(&survey))?;
-        let has_claim = target.has_claim();
+        check_confirmed(&facts, &survey)?;
+        let has_claim = target.claim.is_some();
         let mut state = MirrorState {
             prefix: self.prefix.clone(),
-            claim: Some(target.choose_claim(&self.prefix)),
+            earlier_prefixes: target.earlier_prefixes(),
+            claim: Some(target.choose_claim()),
             // Postponed keys may be left until the copy has overwritten them.
             has_true_ttls: target.state.as_ref().is_none_or(|old| old.has_true_ttls),
             source: source.without_earlier_runs(),
@@ -93,14 +97,16 @@ impl Mirror {
         };
         if !(has_claim && matches!(facts.standing, Standing::Mirror { .. })) {
             if has_claim {
-                target.renew_claim().await?;
+                // A shard may have lost the claim in a recovery. The state stays as it was read.
+                let value = target.first_value.clone();
+                target.send(ClaimAction::Take, value).await?;
             } else {
                 self.memory().has_tentative_claim = true;
-                state.replaced = Some(target.first_value.clone());
+                state.replaced.clone_from(&target.first_value);
                 target.take_claim(state.clone()).await?;
             }
             survey = self.survey(&keys, source, target).await?;
-            decide(&facts, Some(&survey))?;
+            check_confirmed(&facts, &survey)?;
         }
         (state.replaced, state.is_exclusive) = (None, true);
         target.commit(Vec::new(), state).await?;
@@ -131,7 +137,7 @@ impl Mirror {
     ) -> Result<Survey, Error> {
         let mut survey = Survey {
             // Asked before the listing, during which a restore may end.
-            is_source_being_restored: self.is_source_being_restored().await? == Some(true),
+            is_source_being_restored: self.poll_source(RESTORE_KEY).await? == Some(true),
             ..Survey::default()
         };
         // The greatest version cannot stand for all keys, because each shard counts its own versions.
@@ -139,7 +145,7 @@ impl Mirror {
         while let Some(pair) = pairs.next().await? {
             let (count, in_target) = match pair {
                 Pair::OnlyInSource(_) => (&mut survey.added, None),
-                Pair::Both(_, listed) => (&mut survey.overwritten, Some(listed)),
+                Pair::Both((_, listed)) => (&mut survey.overwritten, Some(listed)),
                 Pair::OnlyInTarget(listed) => (&mut survey.deleted, Some(listed)),
             };
             *count += 1;
@@ -149,7 +155,7 @@ impl Mirror {
                 versions.add(hash(&listed.key, facts.as_bytes()));
             }
         }
-        let covered = (versions, source, &target.database.id, &target.promotion);
+        let covered = (versions, source, &target.database.id, &target.record);
         survey.fingerprint = hash(&state_key(), format!("{covered:?}").as_bytes());
         Ok(survey)
     }
@@ -164,16 +170,18 @@ impl Mirror {
 
 /// Deletes the keys that only the target has.
 async fn delete_surplus(mut pairs: Pairs<KeyInfo>, target: &mut Target<'_>) -> Result<(), Error> {
-    let mut deletes = Vec::new();
+    let (mut deletes, state) = (Vec::new(), target.state.clone().unwrap_or_default());
     while let Some(pair) = pairs.next().await? {
         if let Pair::OnlyInTarget(listed) = pair {
             deletes.push(Mutation::Delete { key: listed.key });
         }
         if deletes.len() == LIST_LIMIT_MAX {
-            target.write(std::mem::take(&mut deletes)).await?;
+            target
+                .commit(mem::take(&mut deletes), state.clone())
+                .await?;
         }
     }
-    target.write(deletes).await
+    target.commit(deletes, state).await
 }
 
 /// Writes the keys of the snapshot, each block with the latest `cursor`.
@@ -187,7 +195,7 @@ async fn copy_base(
             let mut state = target.state.clone().unwrap_or_default();
             state.cursor_of_copy = Some(cursor.borrow().clone());
             for (key, value, _) in &block {
-                state.note_key_of_source(key, Some(value));
+                state.note_key_of_source(key, value.as_bytes());
             }
             let put = |(key, value, ttl): (_, _, Option<_>)| {
                 Mutation::put(key, value, ttl.map(|ttl| held_ttl(Duration::from(ttl))))

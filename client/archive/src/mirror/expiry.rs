@@ -8,7 +8,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::TryStreamExt as _;
 use tokio::time::Instant;
 use trandb_client::{Client, Key, KeyInfo, Mutation, Ttl};
 use trandb_common::limits::LIST_LIMIT_MAX;
@@ -108,16 +107,6 @@ impl Sweep {
             ..self
         }))
     }
-}
-
-/// Counts the keys whose time to live is long enough to be a postponed one.
-pub(super) async fn count_long_ttls(client: &Client) -> Result<u64, Error> {
-    let (mut keys, mut count) = (client.list("").stream_with_ttl(), 0);
-    while let Some(listed) = keys.try_next().await.map_err(Error::Target)? {
-        let ttl = listed.ttl.map(Duration::from);
-        count += u64::from(ttl > Some(POSTPONED_MIN));
-    }
-    Ok(count)
 }
 
 fn with_ttl(listed: KeyInfo) -> Option<(Key, Ttl)> {

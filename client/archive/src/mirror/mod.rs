@@ -20,22 +20,22 @@ use std::{
 use futures_util::FutureExt as _;
 use tokio::time::Instant;
 use trandb_backup::RESTORE_KEY;
-use trandb_client::Client;
+use trandb_client::{Client, claim::ClaimAction};
 
-pub(crate) use self::promotion::promote_copy;
 pub use self::{
     comparison::{Comparison, compare},
-    promotion::{promote, release_keys},
+    promotion::{Consent, promote},
     start::Survey,
     state::{MirrorState, STATE_KEY, is_bookkeeping},
 };
 use self::{
     expiry::Sweep,
-    start::{Facts, Standing, Start, decide, gap},
-    state::Writer,
+    start::{Facts, Standing, check_confirmed, gap, needs_copy},
+    state::{Writer, shows_missing_keys},
     step::Step,
     target::Target,
 };
+pub(crate) use self::{promotion::abandon, state::state_key};
 use crate::{
     database::{Database, Fate},
     error::{Error, MirrorError},
@@ -145,16 +145,15 @@ impl Mirror {
     /// Returns what a copy of all keys would do, and why it would need a confirmation. It writes nothing.
     pub async fn dry_run(&self) -> Result<(Survey, Option<MirrorError>), Error> {
         let (target, source) = (
-            Target::open(&self.target).await?,
+            Target::open(&self.target, Some(&self.prefix)).await?,
             Database::of(&self.source).await?,
         );
         let mut facts = self.gather_facts(&source, &target).await?;
         facts.start_over.get_or_insert_default();
-        decide(&facts, None)?;
         check_may_read(&self.source, &self.prefix).await?;
         let keys = self.source.list(&self.prefix);
         let survey = self.survey(&keys, &source, &target).await?;
-        Ok((survey, decide(&facts, Some(&survey)).err()))
+        Ok((survey, check_confirmed(&facts, &survey).err()))
     }
 
     fn memory(&self) -> MutexGuard<'_, Memory> {
@@ -186,7 +185,7 @@ impl Mirror {
 
     /// Opens the target, and withdraws a tentative claim. Fails if another process has taken the target over.
     async fn open_target(&self) -> Result<Target<'_>, Error> {
-        let mut target = Target::open(&self.target).await?;
+        let mut target = Target::open(&self.target, Some(&self.prefix)).await?;
         let own = self.memory().writer.clone();
         if let Some((state, own)) = target.state.as_ref().zip(own)
             && state.writer != own
@@ -194,7 +193,10 @@ impl Mirror {
         {
             return Err(MirrorError::Overtaken.into());
         }
-        target.withdraw().await?;
+        if let Some(replaced) = target.state.as_ref().and_then(|it| it.replaced.clone()) {
+            target.send(ClaimAction::End, Some(replaced)).await?;
+            target = Target::open(&self.target, Some(&self.prefix)).await?;
+        }
         self.memory().has_tentative_claim = false;
         Ok(target)
     }
@@ -216,16 +218,22 @@ impl Mirror {
         }
         let source = Database::of(&self.source).await?;
         let facts = self.gather_facts(&source, target).await?;
-        let start = decide(&facts, None)?;
+        let is_copy = needs_copy(&facts)?;
         if facts.standing == Standing::NoMirror && self.memory().target.take().is_some() {
             report(MirrorProgress::TargetLostData);
         }
-        if !RESTORE_KEY.starts_with(&self.prefix) {
-            target.is_source_being_restored = self.is_source_being_restored().await?;
+        for key in [RESTORE_KEY, STATE_KEY] {
+            // Each refusal of a narrow token is an entry of the source's audit log, so that key is not polled again.
+            if !key.starts_with(&self.prefix)
+                && let Some(lacks_keys) = self.poll_source(key).await?
+            {
+                target.polled_keys.push((key, lacks_keys));
+            }
         }
-        let changes = match start {
-            Start::Resume => self.resume(target, &source).await,
-            Start::Survey | Start::Copy => Ok(self.copy(facts, target, report).await?),
+        let changes = if is_copy {
+            Ok(self.copy(facts, target, report).await?)
+        } else {
+            self.resume(target, &source).await
         };
         match async { self.follow(changes?, target, report).await }.await {
             Err(error) if error.is_gap() => {
@@ -246,30 +254,29 @@ impl Mirror {
         }
     }
 
+    /// Refuses databases that cannot have this mirror.
     async fn gather_facts(&self, source: &Database, target: &Target<'_>) -> Result<Facts, Error> {
         let listed = async {
             check_may_read(&self.target, &self.prefix).await?;
             self.target.list(&self.prefix).limit(1).await
         };
         let first = listed.await.map_err(Error::Target)?.keys.into_iter().next();
-        let state_of_source = match self.source.get(STATE_KEY).await {
-            // The token of the source may be limited to the prefix.
-            Err(error) if error.code() == Some("forbidden") => None,
-            entry => entry?.and_then(|entry| MirrorState::parse(&entry.value)),
-        };
-        let was_promoted = self.is_seen_promoted(target) || target.was_promoted(&self.prefix);
+        let postpones = |it: MirrorState| !it.has_true_ttls && it.overlaps(&self.prefix);
+        let of_source = self.read_source(STATE_KEY).await?.unwrap_or_default();
+        if !target.can_claim {
+            return Err(MirrorError::TargetTooOld.into());
+        } else if source.id == target.database.id {
+            return Err(MirrorError::SameDatabase.into());
+        } else if MirrorState::parse(&of_source).is_some_and(postpones) {
+            return Err(MirrorError::SourcePostpones.into());
+        } else if target.prefix != self.prefix {
+            return Err(MirrorError::OtherPrefix(target.prefix.clone()).into());
+        }
+        let was_promoted = self.is_seen_promoted(target) || target.was_promoted();
         let source_fate = target.fate_of_source(source);
         let may_hide_a_loss = source.is_cluster
             && !(source_fate == Fate::Kept && self.continues_copy(target).await?);
         Ok(Facts {
-            can_claim: target.can_claim,
-            is_same_database: source.id == target.database.id,
-            source_postpones: state_of_source
-                .is_some_and(|state| !state.has_true_ttls && state.overlaps(&self.prefix)),
-            other_prefix: target
-                .prefix()
-                .filter(|it| *it != self.prefix)
-                .map(str::to_owned),
             standing: match target.standing() {
                 Standing::NoMirror if was_promoted => Standing::Promoted,
                 standing => standing,
@@ -281,12 +288,18 @@ impl Mirror {
         })
     }
 
-    /// Looks for the record of a restore. Returns `None` if the source's token may not read it.
-    async fn is_source_being_restored(&self) -> Result<Option<bool>, Error> {
-        match self.source.get(RESTORE_KEY).await {
+    /// Reads a bookkeeping key of the source, which is empty if it is absent. Returns `None` if the token may not read it.
+    async fn read_source(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
+        match self.source.get(key).await {
             Err(error) if error.code() == Some("forbidden") => Ok(None),
-            found => Ok(Some(found?.is_some())),
+            entry => Ok(Some(entry?.map(|it| it.value.to_vec()).unwrap_or_default())),
         }
+    }
+
+    /// Whether a bookkeeping key of the source shows missing keys. Returns `None` if the token may not read it.
+    async fn poll_source(&self, key: &str) -> Result<Option<bool>, Error> {
+        let value = self.read_source(key).await?;
+        Ok(value.map(|value| shows_missing_keys(key, &value, &self.prefix)))
     }
 
     /// Continues after the position of the target, and makes this process its writer.
@@ -303,7 +316,7 @@ impl Mirror {
         if state.claim.is_some() {
             target.commit(Vec::new(), state).await?;
         } else {
-            state.claim = Some(target.choose_claim(&self.prefix));
+            state.claim = Some(target.choose_claim());
             target.take_claim(state).await?;
         }
         Ok(changes)
@@ -374,9 +387,14 @@ impl Mirror {
 
     /// Whether the databases must be inspected again.
     ///
-    /// That is the case if the target has lost data, if either database was restarted, or if a restore
-    /// of the source has begun or ended.
+    /// That is the case if the target has lost data, if either database was restarted, or if the source has
+    /// become incomplete or complete.
     async fn needs_new_look(&self, target: &Target<'_>) -> Result<bool, Error> {
+        for &(key, lacks_keys) in &target.polled_keys {
+            if self.poll_source(key).await? != Some(lacks_keys) {
+                return Ok(true);
+            }
+        }
         let present = Database::of(&self.target).await.map_err(Error::Target)?;
         let (source, state) = (
             Database::of(&self.source).await?,
@@ -386,9 +404,6 @@ impl Mirror {
             present.fate_since(&target.database),
             Fate::Recovered | Fate::Replaced
         ) || present.runs.first() != target.database.runs.first()
-            || source.runs.first() != state.source.runs.first()
-            // Each refusal of a narrow token would be an entry of the source's audit log.
-            || target.is_source_being_restored.is_some()
-                && self.is_source_being_restored().await? != target.is_source_being_restored)
+            || source.runs.first() != state.source.runs.first())
     }
 }

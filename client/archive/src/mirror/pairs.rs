@@ -1,13 +1,18 @@
 //! Reads the keys of a source and of its mirror side by side.
 
-use futures_util::{Stream, TryStreamExt as _};
+use std::{cmp::Ordering, future::ready, pin::Pin};
+
+use futures_util::{
+    Stream, StreamExt as _, TryStreamExt as _,
+    stream::{BoxStream, Peekable},
+};
 use trandb_client::{Key, KeyInfo, RangeEntry};
 
 use super::state::is_bookkeeping;
 use crate::error::Error;
 
 /// A row of a listing or of a page with values.
-pub(super) trait Row {
+pub(super) trait Row: Send + Sync + 'static {
     fn key(&self) -> &Key;
 }
 
@@ -25,67 +30,48 @@ impl Row for RangeEntry {
 
 /// The rows of one key.
 pub(super) enum Pair<T> {
-    Both(T, T),
+    /// The row of the source, and that of the target.
+    Both((T, T)),
     OnlyInSource(T),
     OnlyInTarget(T),
 }
 
-type Rows<T> = Box<dyn Stream<Item = Result<T, Error>> + Send + Unpin>;
+type Rows<T> = Peekable<BoxStream<'static, Result<T, Error>>>;
 
 /// The pairs of two streams in byte order, without the bookkeeping keys.
 pub(super) struct Pairs<T> {
-    source: Side<T>,
-    target: Side<T>,
+    source: Rows<T>,
+    target: Rows<T>,
 }
 
-struct Side<T> {
-    /// `None` after the last row.
-    rows: Option<Rows<T>>,
-    next: Option<T>,
+fn rows<T: Row>(all: impl Stream<Item = Result<T, Error>> + Send + 'static) -> Rows<T> {
+    let mirrored = all.try_filter(|row| ready(!is_bookkeeping(row.key())));
+    mirrored.boxed().peekable()
 }
 
-impl<T: Row> Side<T> {
-    fn new(rows: impl Stream<Item = Result<T, Error>> + Send + Unpin + 'static) -> Self {
-        let rows = Some(Box::new(rows) as Rows<T>);
-        Self { rows, next: None }
-    }
-
-    async fn peek(&mut self) -> Result<Option<&Key>, Error> {
-        while let (None, Some(rows)) = (&self.next, &mut self.rows) {
-            match rows.try_next().await? {
-                Some(row) => self.next = Some(row).filter(|row| !is_bookkeeping(row.key())),
-                None => self.rows = None,
-            }
-        }
-        Ok(self.next.as_ref().map(Row::key))
-    }
-}
-
-impl<T: Row + 'static> Pairs<T> {
+impl<T: Row> Pairs<T> {
     pub(super) fn new(
-        source: impl Stream<Item = Result<T, trandb_client::Error>> + Send + Unpin + 'static,
-        target: impl Stream<Item = Result<T, trandb_client::Error>> + Send + Unpin + 'static,
+        source: impl Stream<Item = Result<T, trandb_client::Error>> + Send + 'static,
+        target: impl Stream<Item = Result<T, trandb_client::Error>> + Send + 'static,
     ) -> Self {
         Self {
-            source: Side::new(source.map_err(Error::Database)),
-            target: Side::new(target.map_err(Error::Target)),
+            source: rows(source.map_err(Error::Database)),
+            target: rows(target.map_err(Error::Target)),
         }
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Pair<T>>, Error> {
-        let order = match (self.source.peek().await?, self.target.peek().await?) {
-            (Some(source), Some(target)) => source.cmp(target),
-            // The side that has ended counts as the greater one.
-            (source, target) => source.is_none().cmp(&target.is_none()),
+        let (source, target) = (&mut self.source, &mut self.target);
+        let order = match (Pin::new(source).peek().await, Pin::new(target).peek().await) {
+            (Some(Ok(source)), Some(Ok(target))) => source.key().cmp(target.key()),
+            (Some(Err(_)), _) | (_, None) => Ordering::Less,
+            (_, Some(Err(_))) | (None, _) => Ordering::Greater,
         };
-        let source = self.source.next.take_if(|_| order.is_le());
-        Ok(
-            match (source, self.target.next.take_if(|_| order.is_ge())) {
-                (Some(source), Some(target)) => Some(Pair::Both(source, target)),
-                (Some(source), None) => Some(Pair::OnlyInSource(source)),
-                (None, Some(target)) => Some(Pair::OnlyInTarget(target)),
-                (None, None) => None,
-            },
-        )
+        let (source, target) = (self.source.try_next(), self.target.try_next());
+        Ok(match order {
+            Ordering::Less => source.await?.map(Pair::OnlyInSource),
+            Ordering::Greater => target.await?.map(Pair::OnlyInTarget),
+            Ordering::Equal => source.await?.zip(target.await?).map(Pair::Both),
+        })
     }
 }

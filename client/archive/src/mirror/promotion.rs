@@ -1,12 +1,20 @@
-//! Makes a mirror a database of its own.
+//! Ends a mirror, and makes its keys ordinary keys.
+//!
+//! 1. The state is marked as being promoted, which stops a process that still mirrors.
+//! 2. The keys begin to expire, page by page.
+//! 3. One transaction ends the claim, and deletes the state or replaces it with a [`Record`](super::state::Record).
+//!
+//! Each value is smaller than the value that it replaces, so a database whose memory is full accepts all steps.
 
-use trandb_client::{Check, Client, Mutation, TransactionOps, claim::Claim};
+use trandb_client::{
+    Check, Client, KeyInfo, Mutation, TransactionOps,
+    claim::{Claim, ClaimAction},
+};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
 use super::{
-    expiry::count_long_ttls,
-    state::{MirrorState, STATE_KEY},
-    target::Target,
+    state::{MirrorState, Writer},
+    target::{Target, to_json},
 };
 use crate::{
     database::{Database, Fate},
@@ -15,86 +23,93 @@ use crate::{
     time::Time,
 };
 
-/// The number of conflicts at one page that a promotion outlasts. A running mirror changes the state many times a
-/// second, and keys expire while they are listed.
+/// The number of conflicts in a row that a promotion outlasts. A running mirror changes the state many times a second,
+/// and keys expire while they are listed.
 const CONFLICTS_MAX: usize = 100;
 
-/// Makes a mirror a database of its own: starts the expiry of its keys, deletes its state, and ends its claim. A
-/// process that still mirrors into it fails. After an error the call can be repeated. Returns the moment of the source
-/// that it holds.
-///
-/// # Errors
-///
-/// Refuses a mirror that fails [`MirrorState::check`], unless `accepts_partial` or its promotion has begun.
-pub async fn promote(client: &Client, accepts_partial: bool) -> Result<Time, Error> {
-    promote_keys(client, accepts_partial, Keys::Held).await
+/// The occasion for the end of a mirror.
+#[derive(Clone, Copy)]
+enum Ending<'a> {
+    Promotion(Consent),
+    /// The operator ends this claim.
+    Abandonment(&'a Claim),
+    /// Like `Abandonment`, but the state is neither read nor written.
+    ClaimOnly(&'a Claim),
 }
 
-/// The keys of a database that has the state of a mirror.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Keys<'a> {
-    /// A mirror has written them. None expires before the promotion.
-    Held,
-    /// A restore has written them under this claim. They expire already, unless their times to live are postponed.
-    Restored(Option<&'a Claim>),
+/// The databases that a promotion accepts, besides a mirror that passes [`MirrorState::check`] or is partly promoted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    /// No other database.
+    None,
+    /// A mirror that is inconsistent, has diverged, or was abandoned.
+    Partial,
+    /// A database without the state of a mirror. It may have lost that state, and still have held keys.
+    WithoutState,
 }
 
-async fn promote_keys(
-    client: &Client,
-    accepts_partial: bool,
-    keys: Keys<'_>,
-) -> Result<Time, Error> {
-    let (mut conflicts, mut reached) = (0, None);
-    loop {
-        let mut target = match keys {
-            Keys::Held => Target::open(client).await?,
-            Keys::Restored(claim) => Target::read(client, claim.cloned()).await?,
-        };
-        let promoted_through = target
-            .state
-            .as_ref()
-            .and_then(|state| state.promoted_through.clone());
-        if promoted_through != reached {
-            (conflicts, reached) = (0, promoted_through);
+/// Makes a mirror a database of its own. A process that still mirrors into it fails. After an error the call can be
+/// repeated. Returns the moment of the source that the database holds.
+pub async fn promote(client: &Client, consent: Consent) -> Result<Time, Error> {
+    end_mirror(client, Ending::Promotion(consent)).await
+}
+
+/// See [`abandon`](crate::abandon).
+pub(crate) async fn abandon(client: &Client, claim: &Claim) -> Result<bool, Error> {
+    match end_mirror(client, Ending::Abandonment(claim)).await {
+        Err(error) if !error.is_transient() => {
+            let ended = end_mirror(client, Ending::ClaimOnly(claim)).await;
+            ended.map(|_| false)
         }
-        match target.check_moment() {
-            Ok(()) | Err(MirrorError::Promoted) => {}
-            Err(error) if accepts_partial && error != MirrorError::NoMirror => {}
-            Err(error) => return Err(error.into()),
-        }
-        match start_expiry(&mut target, keys).await {
-            Err(Error::Mirror(MirrorError::Overtaken | MirrorError::Diverged(_)))
-                if conflicts < CONFLICTS_MAX =>
-            {
-                conflicts += 1;
-            }
+        ended => ended.map(|_| true),
+    }
+}
+
+async fn end_mirror(client: &Client, ending: Ending<'_>) -> Result<Time, Error> {
+    for _ in 0..CONFLICTS_MAX {
+        let mut target = open(client, ending).await?;
+        match release_keys(&mut target, ending).await {
+            Err(Error::Mirror(MirrorError::Overtaken)) => {}
             result => return result,
         }
     }
+    Err(MirrorError::Overtaken.into())
 }
 
-/// Starts the expiry of all held keys in a mirror that has lost its state, and ends its claim. A mirror that has its
-/// state is promoted as usual.
-///
-/// Returns the number of keys that keep a time to live which may be postponed.
-pub async fn release_keys(client: &Client) -> Result<u64, Error> {
-    let (mut target, mut doubtful) = (Target::open(client).await?, 0);
-    if target.state.is_none() {
-        check_may_read(client, "").await.map_err(Error::Target)?;
-        if target.database.can_hold {
-            doubtful = count_long_ttls(client).await?;
+/// Opens the target, and checks that `ending` applies to it.
+async fn open<'a>(client: &'a Client, ending: Ending<'_>) -> Result<Target<'a>, Error> {
+    match ending {
+        Ending::Promotion(consent) => {
+            let target = Target::open(client, None).await?;
+            match (target.check_moment(), consent) {
+                (Ok(()) | Err(MirrorError::Promoted), _) => Ok(target),
+                (Err(error), Consent::Partial) if error != MirrorError::NoMirror => Ok(target),
+                (_, Consent::WithoutState) if target.state.is_none() => Ok(target),
+                (Err(error), _) => Err(error.into()),
+            }
         }
-        let state = first_state(&mut target);
-        target.take_claim(state).await?;
+        Ending::Abandonment(claim) => {
+            let target = Target::open(client, Some(&claim.prefix)).await?;
+            match (&target.state, &target.claim) {
+                (Some(_), Some(found)) if found == claim => Ok(target),
+                _ => Err(MirrorError::NoMirror.into()),
+            }
+        }
+        Ending::ClaimOnly(claim) => {
+            let mut target = Target::without_key(client).await?;
+            (target.prefix, target.claim) = (claim.prefix.clone(), Some(claim.clone()));
+            Ok(target)
+        }
     }
-    promote(client, false).await.map(|_| doubtful)
 }
 
 /// The state with which a promotion begins. It names a new claim if the mirror has none, because the promotion would
 /// give a time to live to a value that a client writes meanwhile.
 fn first_state(target: &mut Target<'_>) -> MirrorState {
     let mut state = target.state.clone().unwrap_or_else(|| MirrorState {
-        prefix: target.prefix().unwrap_or_default().to_owned(),
+        prefix: target.prefix.clone(),
+        earlier_prefixes: target.earlier_prefixes(),
+        time: target.record.as_ref().map_or(0, |record| record.time),
         // No read tells a postponed time to live from a true one. But every mirror has postponed them in a database
         // that cannot hold keys.
         has_true_ttls: target.database.can_hold,
@@ -105,80 +120,73 @@ fn first_state(target: &mut Target<'_>) -> MirrorState {
         (state.promoted_through, state.target) = (None, target.database.without_earlier_runs());
     }
     state.promoted_through.get_or_insert_default();
-    state.replaced = None;
+    // The writer's id makes room for the mark of the promotion.
+    (state.writer, state.replaced) = (Writer::default(), None);
     if target.can_claim {
-        state.claim = Some(target.choose_claim(&state.prefix));
+        state.claim = Some(target.choose_claim());
     }
     state
 }
 
-/// Promotes a database that was restored from the backup of a mirror. Does nothing to any other one, or if that mirror
-/// was incomplete. It writes under the restore's `claim`, and does not end it.
-pub(crate) async fn promote_copy(client: &Client, claim: Option<&Claim>) -> Result<(), Error> {
-    let entry = match client.get(STATE_KEY).await {
-        // If the token may not read the key, the restore has not written it either.
-        Err(error) if error.code() == Some("forbidden") => None,
-        entry => entry?,
-    };
-    match entry.and_then(|entry| MirrorState::parse(&entry.value)) {
-        Some(state) if state.is_consistent() => {
-            match Box::pin(promote_keys(client, true, Keys::Restored(claim))).await {
-                Err(Error::Target(error)) => Err(error.into()),
-                promoted => promoted.map(drop),
+async fn release_keys(target: &mut Target<'_>, ending: Ending<'_>) -> Result<Time, Error> {
+    let mut state = first_state(target);
+    // A key that the listing left out would never expire.
+    let checked = check_may_read(target.client, &state.prefix).await;
+    checked.map_err(Error::Target)?;
+    // This also gives the claim back to a shard that has lost it in a recovery.
+    target.take_claim(state.clone()).await?;
+    let mut conflicts = 0;
+    loop {
+        match release_page(target, &mut state).await {
+            Ok(true) => conflicts = 0,
+            Ok(false) => break,
+            Err(Error::Mirror(MirrorError::Diverged(_))) if conflicts < CONFLICTS_MAX => {
+                conflicts += 1;
             }
+            Err(error) => return Err(error),
         }
-        _ => Ok(()),
     }
+    let present = Database::of(target.client).await.map_err(Error::Target)?;
+    if present.fate_since(&target.database) == Fate::Recovered {
+        return Err(MirrorError::Overtaken.into());
+    }
+    let record = state.to_record(&present, matches!(ending, Ending::Abandonment(_)));
+    let value = record.as_ref().map(to_json).unwrap_or_default();
+    target.send(ClaimAction::End, Some(value)).await?;
+    Ok(state.time())
 }
 
-async fn start_expiry(target: &mut Target<'_>, keys: Keys<'_>) -> Result<Time, Error> {
-    let mut state = first_state(target);
-    if keys == Keys::Held {
-        // A key that the listing left out would never expire.
-        check_may_read(target.client, &state.prefix)
-            .await
-            .map_err(Error::Target)?;
-    }
-    // This ends a process that still mirrors. It also gives the claim back to a shard that has lost it in a recovery.
-    target.take_claim(state.clone()).await?;
+/// Starts the expiry of the next keys, and advances `state`. Returns whether more keys follow.
+async fn release_page(target: &mut Target<'_>, state: &mut MirrorState) -> Result<bool, Error> {
     // Without a claim a client may replace a listed value. So each key gets a check, which takes half of the room.
-    let is_checked = !target.has_claim();
+    let is_checked = target.claim.is_none();
     let limit = LIST_LIMIT_MAX / if is_checked { 2 } else { 1 };
-    loop {
-        let mut list = target.client.list(&state.prefix).limit(limit);
-        if let Some(last) = state
-            .promoted_through
-            .as_deref()
-            .filter(|last| !last.is_empty())
-        {
-            list = list.after(last);
+    let list = target.client.list(&state.prefix).limit(limit);
+    let after = state.promoted_through.iter().filter(|it| !it.is_empty());
+    let page = after.fold(list, trandb_client::List::after).page().await;
+    let (page, mut operations) = (page.map_err(Error::Target)?, TransactionOps::default());
+    let last = page.keys.last().map(|last| last.key.as_str().to_owned());
+    for KeyInfo {
+        key, version, ttl, ..
+    } in page.keys
+    {
+        let Some(shown) = ttl else { continue };
+        if is_checked {
+            let (key, version) = (key.clone(), Some(version));
+            operations.checks.push(Check { key, version });
         }
-        let page = list.page().await.map_err(Error::Target)?;
-        let mut operations = TransactionOps::default();
-        for listed in page.keys {
-            let ttl = listed.ttl.map(|shown| state.true_ttl(&listed.key, shown));
-            if ttl.is_some() && (keys == Keys::Held || ttl != listed.ttl) {
-                let (key, version) = (listed.key.clone(), Some(listed.version));
-                operations
-                    .checks
-                    .extend(is_checked.then_some(Check { key, version }));
-                let key = listed.key;
-                operations.writes.push(Mutation::SetTtl { key, ttl });
-            }
-        }
-        let Some(last) = page.next else {
-            let present = Database::of(target.client).await.map_err(Error::Target)?;
-            if present.fate_since(&target.database) == Fate::Recovered {
-                return Err(MirrorError::Overtaken.into());
-            }
-            return target
-                .end(operations, keys == Keys::Held)
-                .await
-                .map(|()| state.time());
-        };
-        state.promoted_through = Some(last.as_str().to_owned());
-        if !operations.writes.is_empty() {
-            target.commit_checked(operations, state.clone()).await?;
-        }
+        let ttl = Some(state.true_ttl(&key, shown));
+        operations.writes.push(Mutation::SetTtl { key, ttl });
     }
+    let mut next = state.clone();
+    next.promoted_through = last.or(next.promoted_through);
+    if !operations.writes.is_empty() {
+        // Stored progress takes memory. Only a postponed time to live needs it, because it must not be shortened twice.
+        let stored = (!state.has_true_ttls).then(|| to_json(&next));
+        target
+            .transact(operations, ClaimAction::Use, stored)
+            .await?;
+    }
+    *state = next;
+    Ok(page.next.is_some())
 }

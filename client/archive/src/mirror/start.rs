@@ -1,6 +1,6 @@
 //! What a mirror does at its start, and whenever one of its databases has changed.
 //!
-//! [`decide`] first refuses databases that cannot have this mirror. Then the target's [`Standing`] counts:
+//! [`needs_copy`] decides by the target's [`Standing`]:
 //!
 //! | target | without `--start-over` | with `--start-over` |
 //! |---|---|---|
@@ -49,14 +49,7 @@ pub(super) enum Standing {
 
 /// The facts that take few requests.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Facts {
-    pub(super) can_claim: bool,
-    pub(super) is_same_database: bool,
-    /// Whether the source is a mirror with [postponed](super::expiry) times to live within the prefix.
-    pub(super) source_postpones: bool,
-    /// The prefix that the target mirrors, if it differs from the requested prefix.
-    pub(super) other_prefix: Option<String>,
     pub(super) standing: Standing,
     /// The first key of the target with the prefix.
     pub(super) first_key: Option<Key>,
@@ -89,41 +82,24 @@ impl Survey {
     }
 }
 
-/// The next step of a mirror.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Start {
-    Resume,
-    /// Take a [`Survey`], and decide again.
-    Survey,
-    Copy,
+/// Whether the mirror begins with a copy of all keys. Otherwise it resumes.
+pub(super) fn needs_copy(facts: &Facts) -> Result<bool, MirrorError> {
+    match (facts.standing, &facts.first_key) {
+        _ if facts.start_over.is_some() => Ok(true),
+        (Standing::NoMirror, None) => Ok(true),
+        (Standing::NoMirror, Some(key)) => Err(MirrorError::NotEmpty(key.clone())),
+        (Standing::Promoted, _) => Err(MirrorError::Promoted),
+        (Standing::Diverged(why), _) => Err(MirrorError::Diverged(why)),
+        (Standing::Mirror { has_cursor, .. }, _) if !has_cursor => Ok(true),
+        _ if facts.source_fate == Fate::Replaced => Err(gap(facts.source_fate)),
+        _ => Ok(false),
+    }
 }
 
-/// Applies the tables of this module.
-pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, MirrorError> {
-    if !facts.can_claim {
-        return Err(MirrorError::TargetTooOld);
-    } else if facts.is_same_database {
-        return Err(MirrorError::SameDatabase);
-    } else if facts.source_postpones {
-        return Err(MirrorError::SourcePostpones);
-    } else if let Some(prefix) = &facts.other_prefix {
-        return Err(MirrorError::OtherPrefix(prefix.clone()));
-    }
-    match (facts.standing, &facts.first_key) {
-        _ if facts.start_over.is_some() => {}
-        (Standing::NoMirror, None) => {}
-        (Standing::NoMirror, Some(key)) => return Err(MirrorError::NotEmpty(key.clone())),
-        (Standing::Promoted, _) => return Err(MirrorError::Promoted),
-        (Standing::Diverged(why), _) => return Err(MirrorError::Diverged(why)),
-        (Standing::Mirror { has_cursor, .. }, _) if !has_cursor => {}
-        _ if facts.source_fate == Fate::Replaced => return Err(gap(facts.source_fate)),
-        _ => return Ok(Start::Resume),
-    }
-    let Some(survey) = survey else {
-        return Ok(Start::Survey);
-    };
+/// Checks that a copy needs no confirmation, or has it.
+pub(super) fn check_confirmed(facts: &Facts, survey: &Survey) -> Result<(), MirrorError> {
     let Some(why) = risk(facts, survey) else {
-        return Ok(Start::Copy);
+        return Ok(());
     };
     let source = (survey.is_source_empty(), survey.is_source_being_restored);
     let code_of = |magnitude: u32| {
@@ -134,9 +110,9 @@ pub(super) fn decide(facts: &Facts, survey: Option<&Survey>) -> Result<Start, Mi
     let start_over = facts.start_over.as_ref();
     let given = start_over.and_then(|flags| flags.confirmation.as_ref());
     if given.is_some_and(|given| (magnitude..=u64::BITS).any(|it| *given == code_of(it))) {
-        return Ok(Start::Copy);
+        return Ok(());
     }
-    let expires = matches!(facts.standing, Standing::NoMirror | Standing::Promoted);
+    let expires = !matches!(facts.standing, Standing::Mirror { .. });
     Err(MirrorError::Unconfirmed {
         why,
         deleted: survey.deleted,
@@ -218,25 +194,21 @@ mod tests {
         standings
             .flat_map(fates)
             .flat_map(|(standing, source_fate)| {
-                (0..1 << 12).map(move |bits: u64| {
+                (0..1 << 8).map(move |bits: u64| {
                     let is = |bit: u8| (bits >> bit) & 1 == 1;
                     let facts = Facts {
-                        can_claim: is(0),
-                        is_same_database: is(1),
-                        source_postpones: is(2),
-                        other_prefix: is(3).then(String::new),
                         standing,
                         first_key: is(4).then(state_key),
                         source_fate,
-                        may_hide_a_loss: is(11),
+                        may_hide_a_loss: is(0),
                         start_over: is(5).then(StartOver::default),
                     };
                     let survey = Survey {
                         added: is(6).into(),
                         overwritten: is(7).into(),
-                        deleted: is(8).into(),
-                        has_ttls: is(9),
-                        is_source_being_restored: is(10),
+                        deleted: is(3).into(),
+                        has_ttls: is(2),
+                        is_source_being_restored: is(1),
                         fingerprint: 0,
                     };
                     (facts, survey)
@@ -255,20 +227,22 @@ mod tests {
                 && !facts.may_hide_a_loss
                 && (survey.deleted == 0 || facts.start_over.is_none());
             let may_be_last_copy = survey.overwritten + survey.deleted > 0 && !source_has_it_all;
-            assert_ne!(decide(&facts, None), Ok(Start::Copy));
-            match decide(&facts, Some(&survey)) {
-                Ok(Start::Copy) => assert!(!may_be_last_copy, "{facts:?} {survey:?}"),
-                Ok(_) => assert!(
+            if needs_copy(&facts) == Ok(false) {
+                assert!(
                     matches!(facts.standing, Standing::Mirror { has_cursor, .. } if has_cursor)
                         && facts.source_fate != Fate::Replaced,
                     "{facts:?}"
-                ),
+                );
+            }
+            match check_confirmed(&facts, &survey) {
+                _ if needs_copy(&facts) != Ok(true) => {}
+                Ok(()) => assert!(!may_be_last_copy, "{facts:?} {survey:?}"),
                 Err(MirrorError::Unconfirmed { why, code, .. }) => {
                     assert!(may_be_last_copy || facts.standing == Standing::Promoted);
                     reasons.insert(why);
                     let confirmation = Some(code);
                     facts.start_over = Some(StartOver { confirmation });
-                    assert_eq!(decide(&facts, Some(&survey)), Ok(Start::Copy));
+                    assert_eq!(check_confirmed(&facts, &survey), Ok(()));
                     let mut others = [survey; 4];
                     others[0].fingerprint += 1;
                     others[1].is_source_being_restored = true;
@@ -276,10 +250,10 @@ mod tests {
                     others[2].deleted += survey.overwritten;
                     others[3].deleted = 2 * survey.deleted + 1;
                     for other in others.iter().filter(|other| **other != survey) {
-                        decide(&facts, Some(other)).expect_err("a code for other data");
+                        check_confirmed(&facts, other).expect_err("a code for other data");
                     }
                 }
-                Err(_) => {}
+                Err(error) => panic!("{error}"),
             }
         }
         assert_eq!(reasons.len(), 12, "{reasons:?}");

@@ -2,12 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 use trandb_backup::{RESTORE_KEY, changes::Position};
-use trandb_client::{Key, Value, claim::ClaimId};
+use trandb_client::{Key, claim::ClaimId};
 
 use crate::{database::Database, time::Time};
 
 /// The key of the target that holds the state.
 pub const STATE_KEY: &str = "trandb/mirror";
+
+/// The most bytes of earlier prefixes in a [`Record`]. Each transaction of a later mirror carries them.
+const EARLIER_PREFIXES_BYTES_MAX: usize = 16 * 1024;
 
 /// Whether `key` belongs to a mirror or to a restore. It describes its own database, so no mirror or repair copies it.
 pub fn is_bookkeeping(key: &Key) -> bool {
@@ -24,6 +27,9 @@ pub struct MirrorState {
     /// A release that cannot promote held keys knows only the alias, and so refuses this state.
     #[serde(rename = "key_prefix", alias = "prefix")]
     pub(super) prefix: String,
+    /// The prefixes of the [`Record`] that this state has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) earlier_prefixes: Vec<String>,
     /// The claim of the prefix; `None` in the state of an earlier release.
     pub(super) claim: Option<ClaimId>,
     /// Whether the claim has covered the keys ever since their copy began.
@@ -50,12 +56,12 @@ pub struct MirrorState {
     /// Whether the source was being restored at the cursor.
     #[serde(default)]
     pub(super) is_source_being_restored: bool,
-    /// Set once a promotion has begun: the last key whose expiry it has started, or the empty text.
+    /// Set once a promotion has begun: a key up to which it has started the expiry, or the empty text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) promoted_through: Option<String>,
     /// Whether no key has a [postponed](super::expiry) time to live.
     #[serde(default)]
-    pub(super) has_true_ttls: bool,
+    pub(crate) has_true_ttls: bool,
     /// The source and the target when the copy began.
     #[serde(default)]
     pub(super) source: Database,
@@ -65,16 +71,29 @@ pub struct MirrorState {
     pub(super) writer: Writer,
 }
 
-/// The value of [`STATE_KEY`] after the promotion of a prefix. Without it the prefix would look like a new target
-/// whenever its clients have emptied it, and a supervisor's restart would make it a mirror again.
+/// The value of [`STATE_KEY`] after the end of a mirror. Without it a prefix would look like a new target whenever its
+/// clients have emptied it, and a supervisor's restart would make it a mirror again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Promotion {
+pub(super) struct Record {
+    /// The prefix of the latest mirror.
     pub(super) promoted_prefix: String,
+    /// The prefixes of the mirrors before it, the oldest first.
+    #[serde(default)]
+    earlier_prefixes: Vec<String>,
+    /// Whether the operator has ended the latest mirror's claim. That mirror counts as diverged until its promotion.
+    #[serde(default)]
+    pub(super) is_abandoned: bool,
     /// The moment of the source, which tells two promotions apart.
     #[serde(default)]
     pub(super) time: u64,
-    pub(super) source: Database,
+    source: Database,
     pub(super) target: Database,
+}
+
+impl Record {
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = &String> {
+        self.earlier_prefixes.iter().chain([&self.promoted_prefix])
+    }
 }
 
 /// The process that writes a mirror.
@@ -103,7 +122,7 @@ impl MirrorState {
 
     /// Whether a mirror or a promotion has written this value of [`STATE_KEY`].
     pub fn is_own_value(value: &[u8]) -> bool {
-        Self::parse(value).is_some() || serde_json::from_slice::<Promotion>(value).is_ok()
+        Self::parse(value).is_some() || serde_json::from_slice::<Record>(value).is_ok()
     }
 
     /// The claim that keeps clients from writing the keys. A mirror of an earlier release has none.
@@ -126,15 +145,34 @@ impl MirrorState {
     }
 
     /// Takes note of the value that a key has in the source. Only [bookkeeping keys](is_bookkeeping) matter.
-    pub(super) fn note_key_of_source(&mut self, key: &Key, value: Option<&Value>) {
-        match key.as_str() {
-            STATE_KEY => {
-                let of_source = value.and_then(|value| Self::parse(value.as_bytes()));
-                self.is_source_incomplete = of_source.is_some_and(|state| !state.is_consistent());
-            }
-            RESTORE_KEY => self.is_source_being_restored = value.is_some(),
+    pub(super) fn note_key_of_source(&mut self, key: &Key, value: &[u8]) {
+        let lacks_keys = shows_missing_keys(key.as_str(), value, &self.prefix);
+        self.note_mark_of_source(key.as_str(), lacks_keys);
+    }
+
+    /// Takes note of whether a key of the source [shows missing keys](shows_missing_keys).
+    pub(super) fn note_mark_of_source(&mut self, key: &str, lacks_keys: bool) {
+        match key {
+            STATE_KEY => self.is_source_incomplete = lacks_keys,
+            RESTORE_KEY => self.is_source_being_restored = lacks_keys,
             _ => {}
         }
+    }
+
+    /// The record of this mirror's end in `target`. The promotion of a whole database needs none of its own.
+    pub(super) fn to_record(&self, target: &Database, is_abandoned: bool) -> Option<Record> {
+        let mut earlier = &self.earlier_prefixes[..];
+        while earlier.iter().map(|it| it.len() + 3).sum::<usize>() > EARLIER_PREFIXES_BYTES_MAX {
+            earlier = &earlier[1..];
+        }
+        (is_abandoned || !self.prefix.is_empty() || !earlier.is_empty()).then(|| Record {
+            promoted_prefix: self.prefix.clone(),
+            earlier_prefixes: earlier.to_vec(),
+            is_abandoned,
+            time: self.time,
+            source: self.source.clone(),
+            target: target.without_earlier_runs(),
+        })
     }
 
     pub(super) fn position(&self) -> Option<Position> {
@@ -147,6 +185,16 @@ impl MirrorState {
     }
 }
 
-pub(super) fn state_key() -> Key {
+/// Whether the `value` of a database's `key` shows that a restore or a mirror has written only a part of `prefix`.
+/// An absent key has the empty value.
+pub(super) fn shows_missing_keys(key: &str, value: &[u8], prefix: &str) -> bool {
+    let is_partial = |state: MirrorState| !state.is_consistent() && state.overlaps(prefix);
+    match key {
+        STATE_KEY => MirrorState::parse(value).is_some_and(is_partial),
+        key => key == RESTORE_KEY && !value.is_empty(),
+    }
+}
+
+pub(crate) fn state_key() -> Key {
     Key::new(STATE_KEY).expect("a legal key")
 }

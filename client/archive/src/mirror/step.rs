@@ -88,16 +88,16 @@ impl Step {
             .partial_until
             .filter(|_| !self.beginning.is_passed_at(&self.end));
         state.partial_until = Some(self.end.time);
-        // The last writes of a restore that has ended lie before the beginning of this watch.
-        if let Some(is_being_restored) = target.is_source_being_restored
-            && (is_being_restored || self.beginning.is_passed_at(&self.end))
-        {
-            state.is_source_being_restored = is_being_restored;
+        for &(key, lacks_keys) in &target.polled_keys {
+            // The last writes of a restore or a copy that has ended lie before the beginning of this watch.
+            if lacks_keys || self.beginning.is_passed_at(&self.end) {
+                state.note_mark_of_source(key, lacks_keys);
+            }
         }
         for (key, change) in &changes {
             match change {
-                Change::Put(value, _) => state.note_key_of_source(key, Some(value)),
-                Change::Delete => state.note_key_of_source(key, None),
+                Change::Put(value, _) => state.note_key_of_source(key, value.as_bytes()),
+                Change::Delete => state.note_key_of_source(key, &[]),
                 Change::Deadline(_) => {}
             }
         }

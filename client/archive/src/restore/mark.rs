@@ -16,12 +16,13 @@ use trandb_client::{
 
 use super::{
     patience::patiently,
-    record::{self, RestoreRecord},
+    record::{self, RestoreRecord, delete_record},
 };
 use crate::{
+    claims::{list_claims, new_claim},
     database::{Database, Fate},
     error::{Error, RestoreError},
-    mirror::is_bookkeeping,
+    mirror::{is_bookkeeping, state_key},
     rights::lacks_right,
 };
 
@@ -39,9 +40,9 @@ pub enum Resume {
 
 /// The state of a target before a restore writes to it.
 pub(super) struct Found {
-    pub(super) record: Option<(RestoreRecord, Version)>,
-    /// The claim of an earlier restore.
-    claim: Option<Claim>,
+    pub(super) record: Option<RestoreRecord>,
+    /// The parts of a mark that an earlier restore has left.
+    pub(super) earlier_mark: Mark,
     /// The target, if it has claims.
     claimable: Option<Database>,
     pub(super) has_keys: bool,
@@ -55,27 +56,25 @@ pub(super) struct Found {
 #[derive(Clone, Default)]
 pub(super) struct Mark {
     pub(super) claim: Option<Claim>,
-    record: Option<Version>,
+    /// The version of the record.
+    version: Option<Version>,
 }
 
 impl Found {
     /// Fails if `resume` refuses the target.
     pub(super) async fn read(target: &Client, resume: Resume) -> Result<Self, Error> {
-        let record = RestoreRecord::read(target).await?;
+        let (record, version) = RestoreRecord::read(target).await?.unzip();
         let first_key = first_key(target).await?;
         let claims = claims_of(target).await?;
         let is_ours = |it: &&Claim| it.purpose == ClaimPurpose::Restore && it.prefix.is_empty();
         let claim = claims.iter().flatten().find(is_ours).cloned();
+        let database = patiently(|| Database::of(target));
         let claimable = match claims {
-            Some(_) => Some(
-                patiently(|| Database::of(target))
-                    .await?
-                    .without_earlier_runs(),
-            ),
+            Some(_) => Some(database.await?.without_earlier_runs()),
             None => None,
         };
         // A recovery may bring back a claim that had ended.
-        let claimed = record.as_ref().and_then(|(it, _)| it.claimed.as_ref());
+        let claimed = record.as_ref().and_then(|it| it.claimed.as_ref());
         let fate = claimable
             .as_ref()
             .zip(claimed)
@@ -88,20 +87,12 @@ impl Found {
             }
             key => Ok(Self {
                 record,
-                claim,
+                earlier_mark: Mark { claim, version },
                 claimable,
                 has_keys: key.is_some(),
                 may_be_in_use,
                 may_add: !may_be_in_use || resume == Resume::IfAbsent,
             }),
-        }
-    }
-
-    /// The parts of a mark that the target has already.
-    pub(super) fn earlier_mark(&self) -> Mark {
-        Mark {
-            claim: self.claim.clone(),
-            record: self.record.as_ref().map(|(_, version)| *version),
         }
     }
 
@@ -111,11 +102,9 @@ impl Found {
         target: &Client,
         record: &RestoreRecord,
     ) -> Result<Mark, Error> {
-        let Mark {
-            claim,
-            record: version,
-        } = self.earlier_mark();
-        let claim = claim.or_else(|| self.claimable.as_ref().map(|_| new_claim(target)));
+        let Mark { claim, version } = self.earlier_mark.clone();
+        let new = |_| new_claim(target, "", ClaimPurpose::Restore);
+        let claim = claim.or_else(|| self.claimable.as_ref().map(new));
         for claim in claim.iter().map(Some).chain([None]) {
             let record = RestoreRecord {
                 claimed: claim.and(self.claimable.clone()),
@@ -137,8 +126,8 @@ impl Found {
             }
             match commit(target, &operations, &predicates).await {
                 Ok(committed) => {
-                    let (claim, record) = (claim.cloned(), committed.version(&record::key()));
-                    return Ok(Mark { claim, record });
+                    let (claim, version) = (claim.cloned(), committed.version(&record::key()));
+                    return Ok(Mark { claim, version });
                 }
                 Err(error) if lacks_right(&error) => {}
                 Err(error @ Error::Restore(_)) if !self.has_keys => {
@@ -160,12 +149,18 @@ impl Mark {
         self.commit(target, writes, ClaimAction::Use).await
     }
 
-    /// Ends the claim. The same transaction deletes the record, unless it `keeps_record`.
-    pub(super) async fn end(&self, target: &Client, keeps_record: bool) -> Result<(), Error> {
-        let delete = self.record.filter(|_| !keeps_record);
-        let delete = delete.map(|_| Mutation::Delete { key: record::key() });
-        self.commit(target, delete.into_iter().collect(), ClaimAction::End)
-            .await
+    /// Ends the claim. The same transaction deletes the record unless it `keeps_record`, and the state of a mirror if it
+    /// `ends_mirror`.
+    pub(super) async fn end(
+        &self,
+        target: &Client,
+        keeps_record: bool,
+        ends_mirror: bool,
+    ) -> Result<(), Error> {
+        let record = (self.version.is_some() && !keeps_record).then(delete_record);
+        let state = ends_mirror.then(|| Mutation::Delete { key: state_key() });
+        let deletes = record.into_iter().chain(state).collect();
+        self.commit(target, deletes, ClaimAction::End).await
     }
 
     async fn commit(
@@ -181,7 +176,7 @@ impl Mark {
         if writes.is_empty() && !predicates.changes_claim() {
             return Ok(());
         }
-        let check = self.record.map(|version| check_record(Some(version)));
+        let check = self.version.map(|version| check_record(Some(version)));
         let keys = writes.iter().map(|write| write.key().clone());
         let unclaimed = keys.filter(|key| self.claim.is_none() && !is_bookkeeping(key));
         let are_absent = unclaimed.map(|key| Check { key, version: None });
@@ -194,22 +189,25 @@ impl Mark {
     }
 }
 
-fn new_claim(target: &Client) -> Claim {
-    let id = target.new_id().0;
-    let id = u64::try_from((id ^ (id >> 64)) & u128::from(u64::MAX)).expect("64 bits");
-    Claim::new(id.into(), "", ClaimPurpose::Restore)
+/// Ends the `claim` of a restore. A claim on all keys ends together with the record, and with the state of a mirror that
+/// the backup has brought.
+pub(crate) async fn abandon(target: &Client, claim: &Claim) -> Result<(), Error> {
+    if !claim.prefix.is_empty() {
+        return Ok(target.end_claim(claim).await?);
+    }
+    let (claim, version) = (Some(claim.clone()), None);
+    let mark = Mark { claim, version };
+    // A shard that has lost the claim in a recovery would refuse the deletes.
+    mark.commit(target, Vec::new(), ClaimAction::Take).await?;
+    let deletes = vec![delete_record(), Mutation::Delete { key: state_key() }];
+    mark.commit(target, deletes, ClaimAction::End).await
 }
 
-/// Lists the claims of `target`. Returns `None` if its release or protocol version has no claims.
+/// Like [`list_claims`], but waits out a rate. Returns `None` also if the token may not list claims.
 pub async fn claims_of(target: &Client) -> Result<Option<Vec<Claim>>, Error> {
-    match patiently(|| target.list_claims()).await {
-        Err(Error::Database(error))
-            if error.reason() == Some(Reason::ProtocolTooOld)
-                || matches!(error.code(), Some("route_not_found" | "forbidden")) =>
-        {
-            Ok(None)
-        }
-        claims => claims.map(Some),
+    match patiently(|| list_claims(target)).await {
+        Err(error) if lacks_right(&error) => Ok(None),
+        claims => claims,
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::task::{JoinSet, yield_now};
 use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{Client, Entry};
 
+pub(crate) use self::{mark::abandon, record::delete_record};
 use self::{
     mark::{Found, Mark},
     verification::{Expected, count_keys},
@@ -30,7 +31,7 @@ use crate::{
     blocks::{checked_entry_bytes, entry_bytes, groups},
     digest::{Digest, hash},
     error::{Error, RestoreError},
-    mirror::{self, MirrorState, STATE_KEY},
+    mirror::{Consent, MirrorState, STATE_KEY, promote},
     rights::{check_may_read, lacks_right},
     time::Time,
 };
@@ -85,13 +86,15 @@ impl Origin for Moment {
 
 /// Writes the keys of `origin` into `target`, and verifies them. It continues an interrupted restore of the same
 /// origin whose claim has held ever since. `resume` decides about any other target that has a part of the keys.
-/// The future may be dropped at any time.
+/// The future may be dropped at any time. `warn_unclaimed` is called before the first key is written, if the restore has
+/// no claim. Only a `resume` continues such a restore.
 ///
 /// If the origin is the copy of a mirror, the target becomes a database of its own.
 pub async fn restore<O: Origin>(
     target: &Client,
     origin: &mut O,
     resume: Resume,
+    warn_unclaimed: impl FnOnce(),
 ) -> Result<(), O::Error> {
     let reader = &mut Reader::new(origin);
     let (found, record) = survey(target, reader, resume).await?;
@@ -111,10 +114,13 @@ pub async fn restore<O: Origin>(
     let mark = if found.may_be_in_use && !(found.may_add && reader.origin.can_rewind()) {
         // A new mark would stop the writes and the backups of a database that may turn out to be another one. Its claim
         // would also let the next restore write the missing keys unasked.
-        found.earlier_mark()
+        found.earlier_mark.clone()
     } else {
         found.mark(target, &record).await?
     };
+    if mark.claim.is_none() {
+        warn_unclaimed();
+    }
     let verified = match write_blocks(target, &mark, reader, &found).await? {
         Ok(expected) => expected.verify(target).await,
         Err(error) => Err(error),
@@ -123,12 +129,18 @@ pub async fn restore<O: Origin>(
         && let Err(Error::Restore(RestoreError::OtherData(_) | RestoreError::Differs { .. })) =
             verified
     {
-        mark.end(target, found.record.is_some()).await?;
+        mark.end(target, found.record.is_some(), false).await?;
     }
     verified?;
-    patiently(|| mirror::promote_copy(target, mark.claim.as_ref())).await?;
-    // After an incomplete origin the record stays, so that no backup of this database displaces a whole one.
-    mark.end(target, reader.has_found_record).await?;
+    // After an incomplete origin its key stays, so that no backup of this database displaces a whole one.
+    let mirror = reader.mirror.as_ref().filter(|it| it.is_consistent());
+    let has_true_ttls = mirror.map(|it| it.has_true_ttls);
+    let (keeps_record, ends_mirror) = (reader.has_found_record, has_true_ttls == Some(true));
+    mark.end(target, keeps_record, ends_mirror).await?;
+    if has_true_ttls == Some(false) {
+        // Only a promotion corrects postponed times to live.
+        patiently(|| Box::pin(promote(target, Consent::Partial))).await?;
+    }
     Ok(reader.check_whole()?)
 }
 
@@ -155,8 +167,8 @@ async fn survey<O: Origin>(
     let found = Found::read(target, resume).await?;
     let own = reader.identify().await?;
     let record = match &found.record {
-        Some((earlier, _)) if earlier.matches(&own) => earlier.clone(),
-        Some((earlier, _)) if found.has_keys || resume != Resume::No => {
+        Some(earlier) if earlier.matches(&own) => earlier.clone(),
+        Some(earlier) if found.has_keys || resume != Resume::No => {
             return Err(Error::from(RestoreError::OtherOrigin(earlier.time)).into());
         }
         // A restore that has written no key yet may be replaced.
@@ -170,7 +182,8 @@ struct Reader<'a, O> {
     origin: &'a mut O,
     peeked: Option<Block>,
     has_found_record: bool,
-    has_found_inconsistent_mirror: bool,
+    /// The state, if the origin is the copy of a mirror.
+    mirror: Option<MirrorState>,
 }
 
 impl<'a, O: Origin> Reader<'a, O> {
@@ -179,15 +192,15 @@ impl<'a, O: Origin> Reader<'a, O> {
             origin,
             peeked: None,
             has_found_record: false,
-            has_found_inconsistent_mirror: false,
+            mirror: None,
         }
     }
 
     /// Fails if the blocks that were read show that the origin lacks keys.
     fn check_whole(&self) -> Result<(), Error> {
-        match (self.has_found_record, self.has_found_inconsistent_mirror) {
-            (true, _) => Err(RestoreError::IncompleteRestore.into()),
-            (_, true) => Err(RestoreError::IncompleteMirror.into()),
+        match &self.mirror {
+            _ if self.has_found_record => Err(RestoreError::IncompleteRestore.into()),
+            Some(state) if !state.is_consistent() => Err(RestoreError::IncompleteMirror.into()),
             _ => Ok(()),
         }
     }
@@ -203,9 +216,9 @@ impl<'a, O: Origin> Reader<'a, O> {
             let count = block.len();
             block.retain(|(key, ..)| key.as_str() != RESTORE_KEY);
             self.has_found_record |= block.len() < count;
-            let state = block.iter().find(|(key, ..)| key.as_str() == STATE_KEY);
-            let state = state.and_then(|(_, value, _)| MirrorState::parse(value.as_bytes()));
-            self.has_found_inconsistent_mirror |= state.is_some_and(|it| !it.is_consistent());
+            if let Some((_, state, _)) = block.iter().find(|(key, ..)| key.as_str() == STATE_KEY) {
+                self.mirror = MirrorState::parse(state.as_bytes());
+            }
             if !block.is_empty() {
                 return Ok(Some(block));
             }
@@ -271,7 +284,7 @@ async fn read_block(
     let mut found = patiently(|| target.get_many(&keys)).await?;
     for ((key, value, _), found) in block.iter().zip(&mut found) {
         match found {
-            // A promotion has changed or deleted the state of a mirror.
+            // The end of a restore deletes the state of a mirror.
             _ if key.as_str() == STATE_KEY => *found = None,
             None if !may_add => return Err(RestoreError::MayBeDeleted(key.clone()).into()),
             Some(found) if found.value != value.as_bytes() => {

@@ -57,6 +57,10 @@ impl RestoreRecord {
     }
 }
 
+pub(crate) fn delete_record() -> Mutation {
+    Mutation::Delete { key: key() }
+}
+
 pub(super) fn key() -> Key {
     Key::new(RESTORE_KEY).expect("a legal key")
 }

@@ -4,9 +4,9 @@
 
 use clap::Subcommand;
 use serde_json::json;
-use trandb_backup::RESTORE_KEY;
+use trandb_archive::{Error, abandon, list_claims};
 use trandb_client::{
-    Client, Reason,
+    Client,
     claim::{Claim, ClaimId, ClaimPurpose},
 };
 
@@ -25,18 +25,21 @@ Example, to give up a restore:
   trandb claim list
   trandb claim end 3f9c0a71d2e4b856 --yes";
 
+const STATE_KEPT: &str = ". The key trandb/mirror was not changed. If it names this claim, it may stop the backups \
+                          until `trandb mirror promote --yes`";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClaimCommand {
     /// List the claims; a token without admin sees only those whose whole prefix it may read
     List,
-    /// End a claim, so that all clients may write its keys, and its mirror or restore may not
+    /// Give up the mirror or the restore that holds a claim, so that all clients may write its keys
     ///
     /// Without --yes, the command only says what would follow, and the exit code is 4. The token must have the rights
     /// to read and write the claim's whole prefix.
     End {
         id: ClaimId,
 
-        /// Accept that a restore stays incomplete, or that a mirror is not promoted
+        /// Accept that the keys may be incomplete
         #[arg(long)]
         yes: bool,
     },
@@ -69,7 +72,7 @@ fn not_listed(id: ClaimId) -> Failure {
 }
 
 async fn end(context: &Context, claim: &Claim, is_confirmed: bool) -> Result<(), Failure> {
-    let (id, consequence) = (claim.id, consequence(claim.purpose));
+    let (id, mut consequence) = (claim.id, consequence(claim.purpose).to_owned());
     if !is_confirmed {
         let what = format!(
             "{}. If the claim ends, {consequence}. Nothing was changed: confirm with --yes",
@@ -77,7 +80,12 @@ async fn end(context: &Context, claim: &Claim, is_confirmed: bool) -> Result<(),
         );
         return Err(Failure::new(Exit::Refused, what));
     }
-    context.client.end_claim(claim).await.map_err(repeatable)?;
+    match abandon(&context.client, claim).await {
+        Ok(true) => {}
+        Ok(false) => consequence += STATE_KEPT,
+        Err(Error::Database(error) | Error::Target(error)) => return Err(repeatable(error)),
+        Err(error) => return Err(error.into()),
+    }
     print(
         context,
         format!("the claim {id} has ended: {consequence}"),
@@ -86,26 +94,20 @@ async fn end(context: &Context, claim: &Claim, is_confirmed: bool) -> Result<(),
 }
 
 /// Describes the state of the keys after an operator has ended their claim.
-fn consequence(purpose: ClaimPurpose) -> String {
+fn consequence(purpose: ClaimPurpose) -> &'static str {
     match purpose {
-        ClaimPurpose::Mirror => "the mirror stops, and its keys with a time to live never expire \
-                                 unless it is promoted. `trandb mirror promote` ends the claim by itself, \
-                                 and needs --yes once the claim is gone"
-            .to_owned(),
-        _ => format!(
-            "the restore stops, and the database may lack keys. If the restore has left the key {RESTORE_KEY}, that \
-             key stops all regular backups until `trandb delete {RESTORE_KEY}`"
-        ),
+        ClaimPurpose::Mirror => {
+            "the mirror stops, and may lack keys. Its keys begin to expire, and regular backups save them as they are"
+        }
+        _ => {
+            "the restore stops, and the database may lack keys. Regular backups save them as they are"
+        }
     }
 }
 
-/// Lists the claims for a report. A server or a cluster that is too old for claims has none.
+/// Lists the claims for a report. A server that is too old for claims has none.
 pub(crate) async fn list_for_report(client: &Client) -> Result<Vec<Claim>, Failure> {
-    match client.list_claims().await {
-        Err(error) if error.status().is_some_and(|status| status == 404) => Ok(Vec::new()),
-        Err(error) if error.reason() == Some(Reason::ProtocolTooOld) => Ok(Vec::new()),
-        result => Ok(result?),
-    }
+    Ok(list_claims(client).await?.unwrap_or_default())
 }
 
 /// Describes a claim in one line, which is safe for a terminal.

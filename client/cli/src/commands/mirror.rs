@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use trandb_archive::{
-    Comparison, Error, MirrorError, MirrorProgress, MirrorState, StartOver, Survey, Time,
+    Comparison, Consent, Error, MirrorError, MirrorProgress, MirrorState, StartOver, Time,
 };
 use trandb_client::{Client, Endpoint};
 
@@ -15,12 +15,7 @@ use super::following::{Following, Lag, future_warning, lag_seconds, with_lag};
 use crate::{
     context::Context,
     failure::{Exit, Failure, is_full},
-    io::{
-        interrupt::Interrupt,
-        output::Output,
-        print::as_json,
-        progress::{self, format_key_count},
-    },
+    io::{interrupt::Interrupt, print::print, progress::format_key_count},
     options::{
         credentials::CredentialFlags,
         global::{Global, parse_endpoints},
@@ -112,7 +107,7 @@ enum MirrorCommand {
         #[arg(long, conflicts_with = "source")]
         yes: bool,
         /// Promote a mirror that has lost its state, which is the key trandb/mirror. Its remaining keys with a time to
-        /// live begin to expire
+        /// live begin to expire. If release a10e4ed has written them, they live 50 years too long
         #[arg(long, conflicts_with = "source")]
         without_state: bool,
         #[command(flatten)]
@@ -219,7 +214,10 @@ fn connect(
 /// Converts an error of a subcommand, whose mirror is at --endpoint.
 fn own_failure(error: Error) -> Failure {
     match error {
-        Error::Target(error) if !is_full(&error) => error.into(),
+        Error::Target(ref cause) if is_full(cause) => Failure::from(error).with_hint(
+            "a restart loses a mirror without a data directory. `trandb claim end` needs no room, and keeps the keys",
+        ),
+        Error::Target(error) => error.into(),
         error => error.into(),
     }
 }
@@ -233,11 +231,16 @@ pub(crate) async fn run(
         None => mirror(context, global, options).await,
         Some(MirrorCommand::Status { source }) => status(context, global, source).await,
         Some(MirrorCommand::Promote {
-            without_state: true,
-            ..
-        }) => promote_without_state(context).await,
-        Some(MirrorCommand::Promote { yes, source, .. }) => {
-            promote(context, global, source, *yes).await
+            yes,
+            without_state,
+            source,
+        }) => {
+            let consent = match (without_state, yes) {
+                (true, _) => Consent::WithoutState,
+                (_, true) => Consent::Partial,
+                _ => Consent::None,
+            };
+            promote(context, global, source, consent).await
         }
     }
 }
@@ -269,18 +272,9 @@ async fn mirror(context: &Context, global: &Global, options: &Mirror) -> Result<
             lag.reset();
             lag.say("target_lost_data", "the target has lost its data");
         }
-        MirrorProgress::Copying(Survey {
-            deleted: 0,
-            overwritten: 0,
-            ..
-        }) => lag.say("copying", "copying all keys"),
-        MirrorProgress::Copying(Survey {
-            deleted,
-            overwritten,
-            ..
-        }) => {
+        MirrorProgress::Copying(survey) => {
             lag.reset();
-            let (deleted, overwritten) = (format_key_count(deleted), format_key_count(overwritten));
+            let [overwritten, deleted] = [survey.overwritten, survey.deleted].map(format_key_count);
             lag.say("copying", &format!("copying all keys: this overwrites {overwritten}, and deletes {deleted} that the source lacks"));
         }
     };
@@ -304,20 +298,12 @@ async fn dry_run(context: &Context, mirror: &trandb_archive::Mirror) -> Result<(
         text.push(format!("the copy needs --start-over --confirm {code}"));
         (line["risk"], line["confirm"]) = (why.into(), code.into());
     }
-    print(context, &line, &text)
+    print(context, text.join("\n"), &line)
 }
 
 async fn status(context: &Context, global: &Global, source: &Source) -> Result<(), Failure> {
-    let state = MirrorState::check(&context.client)
-        .await
-        .map_err(|error| match error {
-            Error::Mirror(MirrorError::Promoted) => Failure::new(
-                Exit::Refused,
-                "the promotion of this mirror is unfinished, so only some of its keys expire",
-            )
-            .with_hint("`trandb mirror promote` completes it"),
-            error => own_failure(error),
-        })?;
+    let state = MirrorState::check(&context.client).await;
+    let state = state.map_err(own_failure)?;
     let time = state.time();
     if let Some(warning) = future_warning(time) {
         return Err(Failure::new(
@@ -336,47 +322,36 @@ async fn status(context: &Context, global: &Global, source: &Source) -> Result<(
         Some(id) => format!("the claim {id} keeps clients from writing its keys"),
         None => "it has no claim, so clients can write its keys: upgrade it, and restart `trandb mirror`".to_owned(),
     });
-    print(context, &line, &text)
+    print(context, text.join("\n"), &line)
 }
 
 async fn promote(
     context: &Context,
     global: &Global,
     source: &Source,
-    yes: bool,
+    consent: Consent,
 ) -> Result<(), Failure> {
     let comparison = source.compare(context, global, false).await?;
     let mut interrupt = Interrupt::listen_with_sigterm()?;
     let promoted = tokio::select! {
         () = interrupt.pressed() => return Err(interrupt.failure().with_hint("the same command completes the promotion")),
-        promoted = trandb_archive::promote(&context.client, yes) => promoted,
+        promoted = trandb_archive::promote(&context.client, consent) => promoted,
     };
-    let time = promoted.map_err(|error| match error {
-        Error::Mirror(MirrorError::Incomplete) => Failure::new(Exit::Refused, error.to_string())
-            .with_hint("let the mirror go on, or accept that with --yes"),
-        error => own_failure(error),
-    })?;
+    let time = match promoted {
+        // Such a promotion knows no moment.
+        _ if consent == Consent::WithoutState => return promoted.map(drop).map_err(own_failure),
+        Err(Error::Mirror(error @ MirrorError::Incomplete)) => {
+            let failure = Failure::new(Exit::Refused, error.to_string());
+            return Err(failure.with_hint("let the mirror go on, or accept that with --yes"));
+        }
+        promoted => promoted.map_err(own_failure)?,
+    };
     let (line, text) = describe(
         "promoted: the database holds the source as of",
         time,
         comparison.as_ref(),
     );
-    print(context, &line, &text)
-}
-
-async fn promote_without_state(context: &Context) -> Result<(), Failure> {
-    Interrupt::exit_at_a_signal()?;
-    let released = trandb_archive::release_keys(&context.client).await;
-    let doubtful = released.map_err(own_failure)?;
-    if doubtful > 0 && !context.json {
-        let warning = format!(
-            "warning: the time to live of {} is above 45 years, and stays so. If an earlier release has written \
-             the mirror, it is 50 years too long\n",
-            format_key_count(doubtful)
-        );
-        progress::say(warning.as_bytes());
-    }
-    Ok(())
+    print(context, text.join("\n"), &line)
 }
 
 /// Returns a moment as JSON, and as lines of text.
@@ -391,14 +366,4 @@ fn describe(phrase: &str, time: Time, comparison: Option<&Comparison>) -> (Value
         ));
     }
     (line, text)
-}
-
-fn print(context: &Context, line: &Value, text: &[String]) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(line)?)?;
-    } else {
-        output.write((text.join("\n") + "\n").as_bytes())?;
-    }
-    output.finish()
 }

@@ -61,23 +61,21 @@ CLAIM             PURPOSE  PREFIX
 
 #[test]
 fn end_says_what_follows_and_needs_confirmation() {
-    for (id, advice) in [
-        (MIRROR, "`trandb mirror promote`"),
-        (RESTORE, "`trandb delete trandb/restore`"),
-    ] {
-        let fake = server_with_claims();
-        let end = |more: &[&str]| trandb_at(&fake.url(), &[&["claim", "end", id], more].concat());
-        let refused = end(&[]).fails_with(4);
-        assert!(refused.contains(advice), "{refused}");
+    let fake = server_with_claims();
+    let end = |id, more: &[&str]| trandb_at(&fake.url(), &[&["claim", "end", id], more].concat());
+    for (id, consequence) in [(MIRROR, "the mirror stops"), (RESTORE, "the restore stops")] {
+        let refused = end(id, &[]).fails_with(4);
+        assert!(refused.contains(consequence), "{refused}");
         assert!(refused.contains("--yes"), "{refused}");
-        assert_eq!(transaction_count(&fake), 0);
-
-        let text = end(&["--yes"]).ok();
-        assert!(text.contains(advice), "{text}");
-        assert_ne!(transaction_count(&fake), 0);
-        let ended = json_of(&end(&["--yes", "--json"]).ok());
-        assert_eq!(json!([ended["claim"], ended["ended"]]), json!([id, true]));
     }
+    assert_eq!(transaction_count(&fake), 0);
+
+    let ended = json_of(&end(RESTORE, &["--yes", "--json"]).ok());
+    assert_eq!(
+        json!([ended["claim"], ended["ended"]]),
+        json!([RESTORE, true])
+    );
+    assert_ne!(transaction_count(&fake), 0);
 }
 
 #[test]

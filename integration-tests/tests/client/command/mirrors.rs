@@ -72,6 +72,16 @@ async fn lag_fails_only_the_promotion_and_a_difference_also_the_status() {
     assert_eq!(target.code("mirror status"), Some(4));
     assert_eq!(target.ok("list"), "own\np/a\np/b\ntrandb/mirror");
     assert_eq!(target.ok("get p/a"), "2");
+
+    mirror(&source, &target, "--prefix q", 143).await;
+    let claim = json(&target.ok("claim list --json"))["id"].clone();
+    target.ok(&format!(
+        "claim end {} --yes",
+        claim.as_str().expect("an id")
+    ));
+    let verbs = ["status", "promote", "promote --yes", "promote --yes"];
+    let codes = verbs.map(|verb| target.code(&format!("mirror {verb}")));
+    assert_eq!(codes, [4, 4, 0, 4].map(Some));
 }
 
 #[tokio::test]
@@ -164,11 +174,7 @@ fn promotion_shortens_times_only_if_a_state_says_that_they_are_postponed() {
     target.ok(&format!("put postponed 1 --ttl {}h", 50 * year + 2));
     assert_eq!(target.code("mirror promote --yes"), Some(4));
     let hours = || ["long", "postponed", "stays"].map(|key| target.hours_left(key));
-    let ran = target.feed("mirror promote --without-state", "");
-    assert!(
-        ran.code == Some(0) && ran.stderr.contains("of 1 key "),
-        "{ran:?}"
-    );
+    target.ok("mirror promote --without-state");
     assert_eq!(hours(), [Some(44 * year), Some(50 * year + 2), None]);
 
     // The manual gives this state for a mirror of an earlier release.

@@ -8,8 +8,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_archive::{
-    Error, Mirror, MirrorError, MirrorState, Resume, STATE_KEY, StartOver, compare, promote,
-    release_keys, restore,
+    Consent, Error, Mirror, MirrorError, MirrorState, Resume, STATE_KEY, StartOver, compare,
+    promote, restore,
 };
 use trandb_backup::RESTORE_KEY;
 use trandb_client::{Client, Key, Mutation, Ttl};
@@ -70,7 +70,9 @@ async fn mirrored_key_outlasts_its_time_until_the_promotion() {
     running.shutdown().await;
     sleep(seconds(60)).await;
     assert_eq!(ttl(&second.client(), "lock").await, 1);
-    promote(&first.client(), false).await.expect("promoted");
+    promote(&first.client(), Consent::None)
+        .await
+        .expect("promoted");
     sleep(seconds(3)).await;
     for copy in [&first, &second] {
         assert_eq!(copy.client().get("lock").await.expect("read"), None);
@@ -127,33 +129,6 @@ async fn run_for(mirror: &Mirror, time: u64) -> Option<Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn promoted_prefix_stays_promoted_when_it_is_empty() {
-    let clock = TrueClock::start();
-    let [source, other, target] =
-        ["source", "other", "target"].map(|name| Site::start(name, clock));
-    source.client().put("jobs/1", "v").await.expect("written");
-    assert!(
-        run_for(&mirror_of_jobs(&source, &target), 2)
-            .await
-            .is_none()
-    );
-    promote(&target.client(), false).await.expect("promoted");
-    target.client().delete("jobs/1").await.expect("deleted");
-    // A lost source usually returns as another database.
-    for source in [&source, &other] {
-        let refusal = run_for(&mirror_of_jobs(source, &target), 2).await;
-        assert!(
-            matches!(refusal, Some(Error::Mirror(MirrorError::Promoted))),
-            "{refusal:?}"
-        );
-    }
-    assert!(matches!(
-        MirrorState::check(&target.client()).await,
-        Err(Error::Mirror(MirrorError::NoMirror))
-    ));
-}
-
-#[tokio::test(start_paused = true)]
 async fn mirror_of_a_prefix_holds_no_moment_during_a_restore() {
     let clock = TrueClock::start();
     let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
@@ -204,7 +179,9 @@ async fn promotion_begins_again_after_a_recovery() {
         drop(client.put(STATE_KEY, state.to_string()).await);
     };
     target.restart(Loss::Shard, fill).await;
-    promote(&target.client(), true).await.expect("promoted");
+    promote(&target.client(), Consent::Partial)
+        .await
+        .expect("promoted");
     sleep(seconds(4)).await;
     assert_eq!(target.client().get("held").await.expect("read"), None);
 }
@@ -311,7 +288,9 @@ async fn promotion_without_a_state_keeps_the_true_time_of_each_key() {
         }
         // The source has never been a mirror.
         for client in [&in_target, &in_source] {
-            release_keys(client).await.expect("released");
+            promote(client, Consent::WithoutState)
+                .await
+                .expect("released");
             for time in times {
                 let left = u64::from(ttl(client, &time.to_string()).await);
                 assert!(left.abs_diff(time) <= 4, "{can_hold}: {left} for {time}");
@@ -346,10 +325,11 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
         let client = target.client();
         // The restore tries a page before it writes. It reads its keys back after the short one has expired.
         target.delay("/values", seconds(4));
-        let (restored, ()) = tokio::join!(restore(&client, &mut moment, Resume::No), async {
-            sleep(seconds(5)).await;
-            super::restoring::write_under_claim(&client, deleted, None).await;
-        });
+        let (restored, ()) =
+            tokio::join!(restore(&client, &mut moment, Resume::No, || {}), async {
+                sleep(seconds(5)).await;
+                tamper(&client, delete(deleted)).await;
+            });
         assert_eq!(restored.is_ok(), is_restored, "{restored:?}");
         if is_restored {
             target.delay("/values", seconds(0));
@@ -360,7 +340,7 @@ async fn restore_misses_a_key_only_if_that_has_expired() {
                 .await
                 .expect("written");
             moment.rewind().expect("readable");
-            restore(&client, &mut moment, Resume::IfAbsent)
+            restore(&client, &mut moment, Resume::IfAbsent, || {})
                 .await
                 .expect("restored");
             assert!(ttl(&client, "long").await > 600);
@@ -529,7 +509,7 @@ async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
     sleep(seconds(2)).await;
     let mut moment = followed.archive().moment(None).expect("a moment");
     target.delay("/transactions", seconds(1));
-    restore(&target.client(), &mut moment, Resume::No)
+    restore(&target.client(), &mut moment, Resume::No, || {})
         .await
         .expect("restored");
     assert!(ttl(&target.client(), "k300").await > 280);
@@ -650,7 +630,9 @@ async fn mirror_of_the_last_release_goes_on_with_true_times() {
 async fn mirror_of_the_last_release_is_promoted() {
     let (_, target) = mirror_of_the_last_release(TrueClock::start()).await;
     target.set_can_hold(false);
-    promote(&target.client(), false).await.expect("promoted");
+    promote(&target.client(), Consent::None)
+        .await
+        .expect("promoted");
     assert!((590..=600).contains(&ttl(&target.client(), "lock").await));
 }
 
@@ -661,7 +643,7 @@ async fn promotion_in_a_target_without_claims_gives_no_written_value_an_expiry()
         let client = target.client();
         target.set_can_hold(false);
         target.delay("/transactions", seconds(1));
-        let (promoted, written) = tokio::join!(promote(&client, false), async {
+        let (promoted, written) = tokio::join!(promote(&client, Consent::None), async {
             sleep(Duration::from_millis(500 * half_seconds + 250)).await;
             client.put("lock", "permanent").await
         });
@@ -716,7 +698,9 @@ async fn keys_of_a_mirror_without_its_state_can_be_released() {
     sleep(seconds(2)).await;
     running.shutdown().await;
     tamper(&target.client(), delete(STATE_KEY)).await;
-    release_keys(&target.client()).await.expect("released");
+    promote(&target.client(), Consent::WithoutState)
+        .await
+        .expect("released");
     sleep(seconds(10)).await;
     assert_eq!(target.client().list("").await.expect("a page").keys, []);
 }

@@ -3,7 +3,9 @@
 use std::{future::pending, time::Duration};
 
 use tokio::time::{sleep, timeout};
-use trandb_archive::{Error, Mirror, MirrorError, Resume, StartOver, compare, promote, restore};
+use trandb_archive::{
+    Consent, Error, Mirror, MirrorError, Resume, StartOver, compare, promote, restore,
+};
 use trandb_client::Client;
 
 use super::{
@@ -43,7 +45,7 @@ async fn every_tool_reaches_the_last_page() {
     followed.kill().await;
     assert_has(&to, &keys).await;
     let mut moment = followed.archive().moment(None).expect("a moment");
-    restore(&restored.client(), &mut moment, Resume::No)
+    restore(&restored.client(), &mut moment, Resume::No, || {})
         .await
         .expect("restored");
     assert_has(&restored.client(), &keys).await;
@@ -76,7 +78,7 @@ async fn every_tool_reaches_the_last_page() {
     mirror(Some(StartOver { confirmation })).await;
     assert_has(&to, &keys).await;
 
-    promote(&to, false).await.expect("promoted");
+    promote(&to, Consent::None).await.expect("promoted");
     sleep(Duration::from_mins(1)).await;
     keys.remove("z");
     assert_has(&to, &keys).await;

@@ -5,17 +5,16 @@ use std::{future::pending, sync::Arc, time::Duration};
 use fastrand::Rng;
 use tokio::{task::JoinSet, time::sleep};
 use trandb_archive::{
-    Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, compare, promote,
+    Consent, Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, abandon, compare,
+    promote,
 };
-use trandb_client::{
-    Key, Mutation, Reason, TransactionOps, Ttl, Value, claim::ClaimAction, predicate::Predicates,
-};
+use trandb_client::{Key, Mutation, Reason, Ttl, Value, claim::ClaimAction};
 
 use super::{
     Seen,
     site::{Fuse, Loss, Site, TrueClock},
     source::{Keys, Source, assert_same, fill, keys_of, serial, values},
-    standby::{delete, put, tamper},
+    standby::{commit_under, delete, put, tamper},
 };
 
 pub(super) struct Mirrored {
@@ -179,11 +178,15 @@ impl Mirrored {
         }
     }
 
-    /// Ends the claim, and lets a client write to the target.
-    pub(super) async fn end_claim(&mut self) {
+    /// Abandons the mirror, or ends only its claim as the API allows. Then a client writes to the target.
+    pub(super) async fn end_claim(&mut self, rng: &mut Rng) {
         let client = self.target.client();
         for claim in client.list_claims().await.expect("a list") {
-            client.end_claim(&claim).await.expect("ended");
+            if rng.bool() {
+                assert!(abandon(&client, &claim).await.expect("ended"));
+            } else {
+                client.end_claim(&claim).await.expect("ended");
+            }
         }
         client.put("own", "write").await.expect("written");
         self.become_last_copy().await;
@@ -236,14 +239,8 @@ impl Mirrored {
                 if let Some(state) = state {
                     client.put(STATE_KEY, state.value).await.expect("written");
                 }
-                if let Some(claim) = claim {
-                    let (nothing, mut predicates) =
-                        (TransactionOps::default(), Predicates::default());
-                    predicates.set_claim(claim, ClaimAction::Take);
-                    client
-                        .commit_under_new_id(&nothing, &predicates)
-                        .await
-                        .expect("claimed");
+                if claim.is_some() {
+                    commit_under(client, claim, ClaimAction::Take, Vec::new()).await;
                 }
             }
         };
@@ -270,9 +267,9 @@ impl Mirrored {
         }
         fuse.arm(rng.u64(1..14));
         let _ = fuse
-            .guard(promote(&self.target.client_with(&fuse), false))
+            .guard(promote(&self.target.client_with(&fuse), Consent::None))
             .await;
-        match promote(&client, false).await {
+        match promote(&client, Consent::None).await {
             Ok(_) | Err(Error::Mirror(MirrorError::NoMirror)) => {
                 assert_same(&self.keys().await, &before);
             }

@@ -6,7 +6,8 @@
 //! - every moment of the archive and of the mirror is such a state, with its times to live;
 //! - each saved moment within the time to keep can be restored, and so can the last one before each loss of data;
 //! - a restore that succeeds has exactly the moment that it began with;
-//! - no mirror has changed keys that may exist nowhere else, unless the operator has confirmed that.
+//! - no mirror has changed keys that may exist nowhere else, unless the operator has confirmed that;
+//! - the end of a mirror leaves ordinary keys, and a record that keeps its command out of the prefix.
 //!
 //! A seed repeats its story, but not the timing of the threads that write files.
 
@@ -15,6 +16,7 @@ mod commands;
 mod followed;
 mod long_lists;
 mod mirrored;
+mod moved;
 mod restoring;
 mod site;
 mod source;
@@ -34,6 +36,7 @@ use trandb_integration_tests::seed::{Seed, Seeds};
 use self::{
     followed::{Followed, KEEP},
     mirrored::Mirrored,
+    moved::Moved,
     site::{Loss, Site, TrueClock},
     source::Source,
 };
@@ -118,18 +121,21 @@ struct World {
     source: Source,
     followed: Followed,
     mirrored: Mirrored,
+    moved: Moved,
     seen: Seen,
 }
 
 impl World {
     async fn tell_story(seed: Seed, seen: &Seen) {
         let (clock, mut story) = (TrueClock::start(), seed.rng("story"));
+        let mut moves = seed.rng("moves");
         let mut world = Self {
             rng: seed.rng("details"),
             clock,
             source: Source::start(clock),
             followed: Followed::new(clock, seen),
             mirrored: Mirrored::new(clock, seen),
+            moved: Moved::new(clock, seen),
             seen: seen.clone(),
         };
         // Some stories begin within a rolling upgrade.
@@ -147,6 +153,9 @@ impl World {
             println!("{seed}: {event:?}");
             Box::pin(world.undergo(event)).await;
             world.write_and_check().await;
+            if moves.u8(..4) == 0 {
+                Box::pin(world.moved.move_prefix(&world.source, &mut moves)).await;
+            }
         }
     }
 
@@ -216,7 +225,7 @@ impl World {
                 }
             }
             Event::Promotion => self.mirrored.promote(&mut self.rng).await,
-            Event::ClaimEnds => self.mirrored.end_claim().await,
+            Event::ClaimEnds => self.mirrored.end_claim(&mut self.rng).await,
             Event::Comparison => self.mirrored.compare(&mut self.source, &mut self.rng).await,
         }
     }
@@ -344,6 +353,9 @@ fn random_stories() {
         "last copy in a mirror",
         "confirmed start over",
         "promotion",
+        "abandoned copy",
+        "end of a full mirror",
+        "several moved prefixes",
     ] {
         assert!(
             seeds.count < SEEDS || seen.contains(name),

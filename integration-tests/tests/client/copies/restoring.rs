@@ -14,14 +14,13 @@ use http::{Request, Response};
 use serde_json::json;
 use tokio::time::sleep;
 use trandb_archive::{
-    Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Resume, Time, restore,
+    Choice, Error, Moment, MomentPlace, Origin, RestoreError, RestoreRecord, Resume, STATE_KEY,
+    Time, abandon, restore,
 };
 use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{
-    Client, Endpoint, Key, Mutation, Problem, Reason, RetryPolicy, TowerTransport, TransactionOps,
-    Transport, TransportError, Value,
+    Client, Endpoint, Problem, Reason, RetryPolicy, TowerTransport, Transport, TransportError,
     claim::{Claim, ClaimAction},
-    predicate::Predicates,
 };
 use trandb_common::{ErrorCode, PROBLEM_CONTENT_TYPE};
 use trandb_integration_tests::in_process::InProcessServer;
@@ -31,6 +30,7 @@ use super::{
     followed::{Followed, read},
     site::{Fuse, Loss, Site, TrueClock},
     source::{Keys, Source, assert_same, fill, keys_of, values},
+    standby::{commit_under, delete, put, tamper},
 };
 
 /// A moment in small blocks, so that a restore has many steps.
@@ -89,28 +89,9 @@ async fn attempt(
             is_pipe: rng.u8(..3) == 0,
         },
         resume,
+        || {},
     )))
     .await
-}
-
-/// Puts or deletes a key behind the back of a restore.
-pub(super) async fn write_under_claim(client: &Client, key: &str, value: Option<&str>) {
-    let key = Key::new(key).expect("legal");
-    let write = match value {
-        Some(value) => Mutation::put(key, Value::try_from(value).expect("small"), None),
-        None => Mutation::Delete { key },
-    };
-    let operations = TransactionOps {
-        writes: vec![write],
-        ..TransactionOps::default()
-    };
-    let (mut claims, mut predicates) = (
-        client.list_claims().await.expect("listed"),
-        Predicates::default(),
-    );
-    predicates.set_claim(claims.pop().expect("a claim"), ClaimAction::Use);
-    let written = client.commit_under_new_id(&operations, &predicates).await;
-    written.expect("written");
 }
 
 impl World {
@@ -205,7 +186,7 @@ impl World {
             && values(&read(&mut again, 0)) == values(expected)
             && self.rng.u8(..3) == 0
         {
-            write_under_claim(&client, "intruder", Some("v")).await;
+            tamper(&client, put("intruder", "v")).await;
             let failed = attempt(target, again, Resume::IfAbsent, 0, &mut self.rng).await;
             assert!(
                 matches!(
@@ -214,7 +195,7 @@ impl World {
                 ),
                 "{failed:?}"
             );
-            write_under_claim(&client, "intruder", None).await;
+            tamper(&client, delete("intruder")).await;
             self.seen.add("restore that differs");
         }
     }
@@ -263,14 +244,9 @@ async fn target_that_loses_its_data_at_any_commit_has_no_unmarked_part() {
 /// Recovers a shard of `target`, which keeps all keys and the claim.
 async fn recover_with_its_claim(target: &Site, claim: &Claim) {
     let keys = keys_of(&target.client(), 0).await;
-    let mut predicates = Predicates::default();
-    predicates.set_claim(claim.clone(), ClaimAction::Take);
     let refill = async |client: &Client| {
         fill(client, &keys, 0).await;
-        let taken = client
-            .commit_under_new_id(&TransactionOps::default(), &predicates)
-            .await;
-        taken.expect("claimed");
+        commit_under(client, Some(claim.clone()), ClaimAction::Take, Vec::new()).await;
     };
     target.restart(Loss::Shard, refill).await;
 }
@@ -299,9 +275,12 @@ async fn database_in_use_gets_no_mark_and_no_unasked_key() {
             && let Some((deleted, _)) = keys.pop_first()
             && !keys.is_empty()
         {
-            write_under_claim(&client, &deleted, None).await;
+            tamper(&client, delete(&deleted)).await;
             if dies_at % 2 == 0 {
-                client.end_claim(claim).await.expect("ended");
+                tamper(&client, put(STATE_KEY, "of the backup")).await;
+                abandon(&client, claim).await.expect("ended");
+                let marks = client.list("trandb/").await.expect("a page");
+                assert_eq!(marks.keys, []);
             } else {
                 recover_with_its_claim(&partial, claim).await;
             }
@@ -409,9 +388,9 @@ async fn restore_without_a_claim_takes_one_unless_clients_have_written() {
         }
         let mut origin = origin();
         target.delay("/transactions", Duration::from_secs(2));
-        let mut was_claimed = false;
+        let (mut was_claimed, mut has_warned) = (false, false);
         let restored = tokio::select! {
-            restored = restore(&client, &mut origin, Resume::IfAbsent) => restored,
+            restored = restore(&client, &mut origin, Resume::IfAbsent, || has_warned = true) => restored,
             () = async { loop {
                 sleep(Duration::from_millis(700)).await;
                 was_claimed |= !client.list_claims().await.expect("listed").is_empty();
@@ -420,6 +399,7 @@ async fn restore_without_a_claim_takes_one_unless_clients_have_written() {
         let case = format!("pipe {is_pipe}, in use {is_in_use}: {restored:?}");
         assert_eq!(restored.is_err(), is_in_use, "{case}");
         assert_eq!(was_claimed, !(is_pipe || is_in_use), "{case}");
+        assert_eq!(has_warned, is_pipe, "{case}");
         assert_eq!(client.list_claims().await.expect("listed"), [], "{case}");
     }
 }
@@ -454,7 +434,7 @@ async fn restore_waits_out_a_rate_at_every_request() {
     let client = client.transport(rated).build().expect("legal");
     for resume in [Resume::No, Resume::IfAbsent] {
         moment.rewind().expect("readable");
-        restore(&client, &mut moment, resume)
+        restore(&client, &mut moment, resume, || {})
             .await
             .expect("restored");
     }

@@ -118,8 +118,8 @@ impl Fuse {
     }
 }
 
-fn start_server(clock: TrueClock) -> (InProcessServer, JoinSet<()>) {
-    let server = InProcessServer::starting_at(clock.now(), &["--shards=2"]);
+fn start_server(clock: TrueClock, flags: &[&str]) -> (InProcessServer, JoinSet<()>) {
+    let server = InProcessServer::starting_at(clock.now(), &[&["--shards=2"], flags].concat());
     let (app, mut maintenance) = (server.app.clone(), JoinSet::new());
     maintenance.spawn(async move { app.database().run_maintenance().await });
     (server, maintenance)
@@ -132,7 +132,12 @@ fn new_id() -> u64 {
 
 impl Site {
     pub(super) fn start(name: &str, clock: TrueClock) -> Self {
-        let (server, maintenance) = start_server(clock);
+        Self::start_with(name, clock, &[])
+    }
+
+    /// The server's `flags` last until its first restart.
+    pub(super) fn start_with(name: &str, clock: TrueClock, flags: &[&str]) -> Self {
+        let (server, maintenance) = start_server(clock, flags);
         let state = State {
             server,
             _maintenance: maintenance,
@@ -186,7 +191,7 @@ impl Site {
 
     /// Replaces the server by one that `fill` has given its keys.
     pub(super) async fn restart(&self, loss: Loss, fill: impl AsyncFnOnce(&Client)) {
-        let (server, maintenance) = start_server(self.clock);
+        let (server, maintenance) = start_server(self.clock, &[]);
         let client = Client::builder().transport(TowerTransport::new(server.app.clone()));
         fill(&client.build().expect("legal")).await;
         let mut state = self.state();

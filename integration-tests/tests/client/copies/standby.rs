@@ -4,21 +4,35 @@ use std::{sync::Arc, time::Duration};
 
 use serde_json::json;
 use tokio::time::sleep;
-use trandb_archive::{Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, promote};
+use trandb_archive::{
+    Consent, Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, promote,
+};
 use trandb_client::{
-    Client, Key, Mutation, Reason, TransactionOps, Value, claim::ClaimAction, predicate::Predicates,
+    Client, Key, Mutation, Reason, TransactionOps, Value,
+    claim::{Claim, ClaimAction},
+    predicate::Predicates,
 };
 
 use super::site::{Fuse, Loss, Site, TrueClock};
 
 /// Commits `write` under the database's claim, if it has one. It stands for damage that no client can do.
 pub(crate) async fn tamper(client: &Client, write: Mutation) {
+    let claim = client.list_claims().await.expect("a list").pop();
+    commit_under(client, claim, ClaimAction::Use, vec![write]).await;
+}
+
+pub(super) async fn commit_under(
+    client: &Client,
+    claim: Option<Claim>,
+    action: ClaimAction,
+    writes: Vec<Mutation>,
+) {
     let mut predicates = Predicates::default();
-    if let Some(claim) = client.list_claims().await.expect("a list").pop() {
-        predicates.set_claim(claim, ClaimAction::Use);
+    if let Some(claim) = claim {
+        predicates.set_claim(claim, action);
     }
     let operations = TransactionOps {
-        writes: vec![write],
+        writes,
         ..TransactionOps::default()
     };
     let committed = client.commit_under_new_id(&operations, &predicates).await;
@@ -121,7 +135,7 @@ async fn mirror_whose_claim_was_ended_needs_a_confirmation() {
     let flags = confirmation(&source, &target).await;
     assert_eq!(run(&source, target.client(), Some(flags)).await, None);
     assert!(is_claimed(&target).await);
-    promote(&client, false).await.expect("promoted");
+    promote(&client, Consent::None).await.expect("promoted");
     assert!(!is_claimed(&target).await);
 }
 
@@ -169,10 +183,12 @@ async fn claim_without_a_state_ends_with_a_promotion() {
         matches!(refusal, Some(MirrorError::Diverged(_))),
         "{refusal:?}"
     );
-    promote(&target.client(), false)
+    promote(&target.client(), Consent::None)
         .await
         .expect_err("no state");
-    promote(&target.client(), true).await.expect("promoted");
+    promote(&target.client(), Consent::Partial)
+        .await
+        .expect("promoted");
     assert!(!is_claimed(&target).await);
 }
 
@@ -196,7 +212,7 @@ async fn promotion_without_a_claim_gives_no_written_value_an_expiry() {
         client.end_claim(&claims[0]).await.expect("ended");
 
         target.delay("/transactions", Duration::from_secs(1));
-        let (promoted, written) = tokio::join!(promote(&client, true), async {
+        let (promoted, written) = tokio::join!(promote(&client, Consent::Partial), async {
             sleep(Duration::from_millis(500 * half_seconds + 250)).await;
             client.put("k", "order").await
         });
@@ -246,7 +262,9 @@ async fn promotion_ends_a_mirror_whose_source_is_lost() {
         source.delay("/cluster", Duration::from_hours(1));
     });
     ended.expect_err("the source is lost");
-    promote(&target.client(), false).await.expect("promoted");
+    promote(&target.client(), Consent::None)
+        .await
+        .expect("promoted");
     let ended = mirror.run(&|_| {}, sleep(Duration::from_mins(2))).await;
     assert!(
         matches!(ended, Err(Error::Mirror(MirrorError::Promoted))),

@@ -24,6 +24,9 @@ use crate::{
     options::times::moment,
 };
 
+const UNCLAIMED: &str =
+    "the restore has no claim, so keep clients from writing. Only --resume continues it";
+
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Restore {
@@ -75,9 +78,11 @@ pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), 
             // A time such as `5m ago` would name another moment.
             let at = options.at.map(|_| format!(" with --at {}", origin.time()));
             let what = options.prefix.as_ref().map_or("restore", |_| "repair");
+            let needs_flags = !options.resume && opened.warnings.iter().any(|it| it == UNCLAIMED);
+            let flags = needs_flags.then_some(", and add --resume --if-absent");
+            let (at, flags) = (at.unwrap_or_default(), flags.unwrap_or_default());
             failure.with_hint(format!(
-                "the {what} is incomplete: repeat the command{}",
-                at.unwrap_or_default()
+                "the {what} is incomplete: repeat the command{at}{flags}"
             ))
         }
     })
@@ -103,10 +108,16 @@ async fn run(context: &Context, options: &Restore, opened: &mut Opened) -> Resul
         (true, false) => Resume::Verify,
         (true, true) => Resume::IfAbsent,
     };
+    let warn = || {
+        if !context.json {
+            progress::say(format!("warning: {UNCLAIMED}\n").as_bytes());
+        }
+        opened.warnings.push(UNCLAIMED.to_owned());
+    };
     let restored = if options.dry_run {
         rehearse_restore(target, origin, resume).await.map(Some)
     } else {
-        let restored = trandb_archive::restore(target, origin, resume);
+        let restored = trandb_archive::restore(target, origin, resume, warn);
         Box::pin(restored).await.map(|()| None)
     };
     let mut summary = origin.summary();
