@@ -176,6 +176,7 @@ groups:
           description: "Check the disk, or replace the node."
 
       # One node's backup holds all shards. Without --backup-dir the interval is 0, and an empty database is skipped.
+      # The timestamp is 0 without an intact backup of this database.
       - alert: TranDBBackupOverdue
         expr: >-
           time() - max by (namespace, job) (trandb_backup_last_success_timestamp_seconds)
@@ -185,7 +186,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has no backup of the last two intervals."
-          description: "The log of the node with --backup-dir names the cause."
+          description: "`trandb doctor` or the log of the node with --backup-dir names the cause."
 
       # One process follows for the whole database: a node with --backup-follow, or `trandb backup --follow`. A time
       # in the future comes from a wrong clock, and proves nothing.

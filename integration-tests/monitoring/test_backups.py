@@ -83,11 +83,11 @@ def test_last_backup_is_shown(servers, page):
     assert "no_backup" not in node.doctor()[1]
 
 
-def test_overdue_backup_is_a_warning(servers, page):
+def test_overdue_backup_is_a_problem(servers, page):
     node = servers.single()
     node.put("a", b"1")
     gauges = {"backup_last_success_timestamp_seconds": time.time() - 3 * 86_400 - 60, "backup_interval_seconds": 3600}
-    # A continuous backup with a wrong clock proves nothing.
-    replace_gauges(page, node, **gauges, backup_followed_timestamp_seconds=time.time() + 86_400)
+    # A continuous backup does not make up for it.
+    replace_gauges(page, node, **gauges, backup_followed_timestamp_seconds=time.time())
     page.goto(node.url)
     expect(page.locator("#verdict h2")).to_have_text("The last backup is 3 d old.")

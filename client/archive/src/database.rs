@@ -3,13 +3,11 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use trandb_backup::count_recoveries;
 use trandb_client::{Client, cluster::ClusterOverview};
 
 /// The first version of a cluster's protocol that can hold keys beyond their time to live.
 const HOLDS_SINCE_PROTOCOL: u16 = 12;
-
-/// A new shard has epoch 1. After a recovery of the members group it has that epoch plus a multiple of this number.
-const FIRST_EPOCHS_STEP: u64 = 500_000;
 
 /// A database at one time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,12 +158,6 @@ impl From<&ClusterOverview> for Database {
                 && protocol.is_none_or(|version| version >= HOLDS_SINCE_PROTOCOL),
         }
     }
-}
-
-fn count_recoveries(shard_epochs: impl Iterator<Item = u64>) -> u64 {
-    shard_epochs
-        .map(|epoch| epoch.saturating_sub(1) % FIRST_EPOCHS_STEP)
-        .sum()
 }
 
 #[cfg(test)]

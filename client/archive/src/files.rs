@@ -1,6 +1,7 @@
 //! Files that only their owner can read, and that get their names when they are complete.
 
 use std::{
+    borrow::Cow,
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Read as _, Write as _},
     os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
@@ -45,13 +46,18 @@ pub(crate) fn open_private(path: &Path) -> Result<File, Error> {
     options.open(path).map_err(Error::at(path))
 }
 
-/// Returns the names in a directory that are UTF-8.
-pub(crate) fn names_in(directory: &Path) -> Result<Vec<String>, Error> {
+/// Returns the entries of a directory, in the order of their names.
+pub(crate) fn paths_in(directory: &Path) -> Result<Vec<PathBuf>, Error> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let entries = entries.map_err(Error::at(directory))?.into_iter();
-    Ok(entries
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .collect())
+    let entries = entries.map_err(Error::at(directory))?;
+    let mut paths: Vec<_> = entries.iter().map(fs::DirEntry::path).collect();
+    paths.sort();
+    Ok(paths)
+}
+
+/// The last part of `path`.
+pub(crate) fn name_of(path: &Path) -> Cow<'_, str> {
+    path.file_name().unwrap_or_default().to_string_lossy()
 }
 
 /// Returns the next bytes of a file; none at its end.
@@ -68,8 +74,7 @@ pub(crate) fn read_up_to(limit: u64, file: &File, path: &Path) -> Result<Vec<u8>
 
 /// The name of a file until it is complete: its own with a dot before it.
 pub(crate) fn hidden(path: &Path) -> PathBuf {
-    let name = path.file_name().unwrap_or_default().display();
-    path.with_file_name(format!(".{name}"))
+    path.with_file_name(format!(".{}", name_of(path)))
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

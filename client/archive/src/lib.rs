@@ -40,12 +40,15 @@ mod source;
 mod time;
 
 pub use self::{
-    archive::{Archive, Break, Choice, Gaps, Moment, MomentPlace, Period, Verified, backup_time},
+    archive::{
+        Archive, Break, Choice, Keys, Moment, MomentPlace, Period, State, Verified, has_prefix,
+        read_backup,
+    },
     blocks::groups,
     claims::{abandon, list_claims},
     database::Place,
     error::{Error, MirrorError, RestoreError},
-    follower::{Follower, Progress},
+    follower::{Follower, Progress, read_marks},
     mirror::{
         Comparison, Consent, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey,
         compare, is_bookkeeping, promote,

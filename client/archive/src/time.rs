@@ -21,6 +21,9 @@ pub(crate) const STEP_MS_MIN: u64 = 1_000;
 pub struct Time(pub u64);
 
 impl Time {
+    /// A time after all others.
+    pub(crate) const MAX: Self = Self(u64::MAX);
+
     /// The time of this machine.
     #[expect(
         clippy::disallowed_methods,

@@ -9,22 +9,33 @@
 //!
 //! The chained checksums and the end reveal damaged, missing and reordered frames.
 //! Format 1 differs only in its blocks, which have no times to live.
+//!
+//! The header of a regular backup is followed by its [`Series`], within the same payload. A [`Decoder`] skips it.
 
+use std::io::Read as _;
+
+use flate2::read::GzDecoder;
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Ttl, Value, limits::TRANSACTION_BYTES_MAX};
 
 use self::frames::{FrameReader, FrameWriter};
-pub use self::invalid::InvalidBackup;
+pub use self::{
+    contents::{Contents, MIRROR_KEY, RESTORE_KEY, SHRINKAGE_MAX, memory_bytes},
+    invalid::InvalidBackup,
+};
 
 pub mod changes;
+mod contents;
 mod frames;
 mod invalid;
 #[cfg(test)]
 mod tests;
 
-/// The key that a restore keeps in its target until the restore is complete. Backups of a database with this key never
-/// displace older backups.
-pub const RESTORE_KEY: &str = "trandb/restore";
+/// The beginning of each log line that says why regular backups have stopped. `trandb doctor` repeats the line.
+pub const NO_NEW_STATE: &str = "no new state was backed up";
+
+/// A new shard has epoch 1. After a recovery of the members group it has that epoch plus a multiple of this number.
+const FIRST_EPOCHS_STEP: u64 = 500_000;
 
 const MAGIC: &[u8] = b"trandb backup 2\n";
 const MAGIC_PREFIX: &[u8] = b"trandb backup ";
@@ -46,6 +57,32 @@ enum Frame {
     Block(Block),
 }
 
+/// Names the consecutive regular backups between which their database has lost nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Series {
+    /// The id that the backups share.
+    pub id: u64,
+    /// The database that has written this backup, with its recoveries and its process.
+    pub writer: String,
+}
+
+impl Series {
+    /// Returns the series that the first bytes of a backup name, if they do.
+    pub fn of(start: &[u8]) -> Option<Self> {
+        let mut frames = FrameReader::default();
+        frames.push(start.strip_prefix(MAGIC)?);
+        let (_, series): (Frame, _) = frames.next(PAYLOAD_BYTES_MAX).ok()??;
+        Some(series)
+    }
+}
+
+/// Counts the recoveries of the Raft groups with these epochs. Each recovery may have lost writes.
+pub fn count_recoveries(epochs: impl Iterator<Item = u64>) -> u64 {
+    epochs
+        .map(|epoch| epoch.saturating_sub(1) % FIRST_EPOCHS_STEP)
+        .sum()
+}
+
 /// Encodes a backup.
 #[derive(Debug)]
 pub struct Encoder {
@@ -55,8 +92,17 @@ pub struct Encoder {
 impl Encoder {
     /// Begins a backup of the moment `taken_at_ms`, in milliseconds since 1970. Returns its first bytes.
     pub fn begin(taken_at_ms: u64) -> (Self, Vec<u8>) {
+        Self::with_header(&Frame::Header { taken_at_ms })
+    }
+
+    /// Like [`begin`](Self::begin), for a regular backup.
+    pub fn begin_in(series: &Series, taken_at_ms: u64) -> (Self, Vec<u8>) {
+        Self::with_header(&(Frame::Header { taken_at_ms }, series))
+    }
+
+    fn with_header(header: &impl Serialize) -> (Self, Vec<u8>) {
         let mut frames = FrameWriter::default();
-        let header = frames.encode(&Frame::Header { taken_at_ms });
+        let header = frames.encode(header);
         (Self { frames }, [MAGIC, &header].concat())
     }
 
@@ -134,6 +180,20 @@ impl Decoder {
             .filter(|_| self.has_ended)
             .ok_or(InvalidBackup::Incomplete(end))
     }
+}
+
+/// Whether a file with these first bytes may hold a backup. Any binary file may be a damaged, packed or encrypted
+/// backup. Plain text and files of changes are none, also within gzip.
+pub fn may_hold_backup(start: &[u8]) -> bool {
+    let mut unpacked = [0; 256];
+    let length = GzDecoder::new(start).read(&mut unpacked).unwrap_or(0);
+    let start = if length > 0 {
+        &unpacked[..length]
+    } else {
+        start
+    };
+    let is_binary = start.iter().any(|byte| *byte < b'\t');
+    start.starts_with(MAGIC_PREFIX) || is_binary && !start.starts_with(b"trandb changes")
 }
 
 /// Checks the first bytes, and names the cause if they are those of another file.

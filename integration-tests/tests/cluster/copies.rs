@@ -387,7 +387,7 @@ async fn repair_notices_a_copy_of_other_keys() {
     cli(mirror.address(), &format!("backup {}", backup.display()), 0);
     let repair = |prefix| format!("restore {} --replace --prefix {prefix}", backup.display());
     assert!(cli(server.address(), &repair("app/"), 4).contains("mirror of"));
-    assert!(cli(server.address(), &repair("app/users/"), 0).contains("0 deleted"));
+    assert!(cli(server.address(), &repair("app/users/"), 4).contains("has no key"));
 
     let export = folder.path().join("export");
     fs::write(

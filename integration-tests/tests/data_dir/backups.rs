@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use trandb_backup::{Encoder, MIRROR_KEY};
+use trandb_common::{Key, Value};
 use trandb_integration_tests::{eventually, raw_http::Request};
 
 use super::{paths::mode, server::DurableServer, startup::refusal};
@@ -25,6 +27,11 @@ pub(crate) async fn gauge(server: &DurableServer, name: &str) -> u64 {
     let metrics = server.send(&Request::get("/metrics")).await.text();
     let value = metrics.lines().find_map(|line| line.strip_prefix(name));
     value.expect(name).trim().parse().expect("a number")
+}
+
+async fn shows(server: &DurableServer, time: u64) {
+    let is_shown = async || gauge(server, LAST_SUCCESS).await == time;
+    eventually(&format!("the gauge is {time}"), is_shown).await;
 }
 
 /// Starts a server that has a key before its first look at the backup directory.
@@ -53,23 +60,24 @@ async fn first_backup_is_due_at_once() {
     assert_eq!(backups_in(folder.path())[1..], [future]);
     server.stop().await;
     server.restart();
-    assert_eq!(gauge(&server, LAST_SUCCESS).await, written);
+    shows(&server, written).await;
     let interval = gauge(&server, "trandb_backup_interval_seconds").await;
     assert_eq!(interval, 24 * 3_600);
 }
 
 #[tokio::test]
-async fn gauge_shows_the_backups_of_the_directory() {
+async fn gauge_shows_the_time_of_the_data_in_an_intact_backup() {
     let folder = tempfile::tempdir().expect("a folder");
     let old = folder.path().join("trandb-2001-09-09T01.46.40Z.backup");
-    fs::write(&old, "").expect("own files");
+    let (mut encoder, header) = Encoder::begin(1_000_000_000_000);
+    let state = Value::try_from(r#"{"key_prefix":"","cursor":"any","time":7000}"#).expect("small");
+    let block = encoder.block(vec![(Key::new(MIRROR_KEY).expect("legal"), state, None)]);
+    let bytes = [header, block, encoder.end()].concat();
+    fs::write(&old, &bytes).expect("own files");
     let server = DurableServer::start(&["--backup-dir", folder.path().to_str().expect("UTF-8")]);
-    assert_eq!(gauge(&server, LAST_SUCCESS).await, 1_000_000_000);
-    fs::remove_file(old).expect("own files");
-    eventually("no backup is left", async || {
-        gauge(&server, LAST_SUCCESS).await == 0
-    })
-    .await;
+    shows(&server, 7).await;
+    fs::write(&old, &bytes[..bytes.len() - 1]).expect("own files");
+    shows(&server, 0).await;
 }
 
 #[tokio::test]

@@ -14,7 +14,6 @@ impl Config {
         ProcessInfo::new(
             settings(self),
             self.exposure_warning(),
-            self.backup.schedule().as_ref(),
             self.data.data_dir.as_deref(),
         )
     }

@@ -15,7 +15,7 @@ use trandb_server::{
     http::{Layers, Settings},
 };
 use trandb_startup::{following::Following, readiness, signals::TerminationSignals};
-use trandb_telemetry::logging;
+use trandb_telemetry::{logging, monitoring::ProcessInfo};
 
 /// The reason why a server has stopped serving.
 #[derive(Debug)]
@@ -48,8 +48,9 @@ pub(super) async fn serve_database<S: Shards>(
     let app = App::with_layers(database, settings, layers.clone());
 
     let mut tasks = JoinSet::new();
-    let follower = start_backups(config, &app, &mut tasks)?;
-    app.describe_process(config.process_info().with_commit(env!("PROGRAM_COMMIT")));
+    let mut process = config.process_info().with_commit(env!("PROGRAM_COMMIT"));
+    let follower = start_backups(config, &app, &mut process, &mut tasks)?;
+    app.describe_process(process);
     let recorder = app.clone();
     tasks.spawn(async move { recorder.record_activity().await });
     let has_disk = config.data.data_dir.is_some();
@@ -140,12 +141,14 @@ pub(super) async fn serve_database<S: Shards>(
 fn start_backups<S: Shards>(
     config: &Config,
     app: &App<S>,
+    process: &mut ProcessInfo,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<Option<Following>> {
     let Some(schedule) = config.backup.schedule() else {
         return Ok(None);
     };
     let backups = BackupTask::prepare(schedule, app.database())?;
+    process.backups = backups.status();
     let (is_owner, has_disk, own) = (
         backups.is_owner(),
         config.data.directory()?.is_some(),

@@ -19,13 +19,14 @@ use trandb_common::wire::{
 use trandb_database::{
     Database, Shards,
     ceiling::Ceiling,
+    regular_backups::BackupStatus,
     shards::{ShardStats, shard_ids},
 };
 use trandb_engine::ShardId;
 use trandb_storage::{DiskState, JournalStats};
 
 use crate::{
-    monitoring::{BackupStatus, DiskSpace, ProcessInfo},
+    monitoring::{DiskSpace, ProcessInfo},
     system::{ProcessUsage, process_usage},
 };
 
@@ -269,7 +270,7 @@ fn register_backups(backups: &BackupStatus, registry: &mut Registry) {
     register_gauge(
         registry,
         "backup_last_success_timestamp_seconds",
-        "Time of the latest backup in --backup-dir since 1970, or 0 without a backup",
+        "Time of the data in the latest intact backup in --backup-dir since 1970, or 0 without a backup",
         backups.latest_timestamp(),
     );
     register_gauge(

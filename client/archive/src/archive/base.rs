@@ -1,21 +1,28 @@
-//! Reads the base of a chain. All functions block for the disk.
+//! Reads a backup: a single file, a pipe, or the base of a chain. All functions block for the disk.
 
 use std::{
     fs::File,
-    io::{self, Seek as _},
+    io::{self, Read as _, Seek as _},
     path::{Path, PathBuf},
 };
 
 use trandb_backup::{Block, Decoder};
 
-use crate::{
-    error::Error,
-    files::{check_name, read_some},
-    time::Time,
-};
+use super::MomentPlace;
+use crate::{error::Error, files::check_name, restore::Origin, time::Time};
 
-/// Returns the time of the backup at `path`. Reads only its beginning.
-pub fn backup_time(path: &Path) -> Result<Time, Error> {
+const READ_BYTES: usize = 64 * 1024;
+
+/// The keys of a state.
+pub type Keys = Box<dyn Origin<Error = Error> + Send>;
+
+/// Reads the backup in `file`. Errors call it `name`.
+pub fn read_backup(file: File, name: PathBuf, can_rewind: bool) -> Keys {
+    Box::new(BaseReader::new(file, name, None, can_rewind))
+}
+
+/// Returns the time at which the backup at `path` was taken. Reads only its beginning.
+pub(super) fn backup_time(path: &Path) -> Result<Time, Error> {
     let mut reader = BaseReader::open(path.to_owned(), Time::default())?;
     let first = reader.next_block();
     match reader.decoder.taken_at_ms() {
@@ -24,17 +31,29 @@ pub fn backup_time(path: &Path) -> Result<Time, Error> {
     }
 }
 
-/// An open base. No follower deletes its chain meanwhile.
+/// An open backup.
 #[derive(Debug)]
 pub(crate) struct BaseReader {
     file: File,
     path: PathBuf,
-    time: Time,
+    /// The time that the base of a chain must have.
+    expected: Option<Time>,
+    can_rewind: bool,
     decoder: Decoder,
 }
 
 impl BaseReader {
-    /// Opens the base at `path`, which must be that of `time`.
+    fn new(file: File, path: PathBuf, expected: Option<Time>, can_rewind: bool) -> Self {
+        Self {
+            file,
+            path,
+            expected,
+            can_rewind,
+            decoder: Decoder::default(),
+        }
+    }
+
+    /// Opens the base at `path`, which must be that of `time`. No follower deletes its chain while it is open.
     pub(super) fn open(path: PathBuf, time: Time) -> Result<Self, Error> {
         let opened = File::open(&path).and_then(|file| {
             // A failure is ignored: on a file system without locks no follower writes.
@@ -42,46 +61,58 @@ impl BaseReader {
             check_name(&file, &path).map(|()| file)
         });
         match opened {
-            Ok(file) => Ok(Self {
-                file,
-                path,
-                time,
-                decoder: Decoder::default(),
-            }),
+            Ok(file) => Ok(Self::new(file, path, Some(time), true)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::Missing(path)),
             Err(error) => Err(Error::at(path)(error)),
         }
     }
 
-    /// Returns the next block, or `None` at the end of a complete base.
-    pub(crate) fn next_block(&mut self) -> Result<Option<Block>, Error> {
-        let invalid = |defect| Error::Invalid {
-            path: self.path.clone(),
-            defect,
-        };
-        loop {
-            if let Some(block) = self.decoder.next_block().map_err(invalid)? {
-                return Ok(Some(block));
-            }
-            let bytes = read_some(&self.file, &self.path)?;
-            if bytes.is_empty() {
-                let is_ours = self.decoder.finish().map_err(invalid)? == self.time.0;
-                return is_ours
-                    .then_some(None)
-                    .ok_or_else(|| Error::Missing(self.path.clone()));
-            }
-            self.decoder.push(&bytes);
-        }
-    }
-
-    /// Reads the whole base, and returns to its first block.
+    /// Reads the whole backup, and returns to its first block.
     pub(crate) fn verify(&mut self) -> Result<(), Error> {
         while self.next_block()?.is_some() {}
         self.rewind()
     }
+}
 
-    pub(crate) fn rewind(&mut self) -> Result<(), Error> {
+impl Origin for BaseReader {
+    type Error = Error;
+
+    fn next_block(&mut self) -> Result<Option<Block>, Error> {
+        let invalid = |defect| Error::Invalid {
+            path: self.path.clone(),
+            defect,
+        };
+        let mut bytes = vec![0; READ_BYTES];
+        loop {
+            if let Some(block) = self.decoder.next_block().map_err(invalid)? {
+                return Ok(Some(block));
+            }
+            let length = self.file.read(&mut bytes).map_err(Error::at(&self.path))?;
+            if length == 0 {
+                let time = Time(self.decoder.finish().map_err(invalid)?);
+                let is_ours = self.expected.is_none_or(|expected| expected == time);
+                return is_ours
+                    .then_some(None)
+                    .ok_or_else(|| Error::Missing(self.path.clone()));
+            }
+            self.decoder.push(&bytes[..length]);
+        }
+    }
+
+    fn can_rewind(&self) -> bool {
+        self.can_rewind
+    }
+
+    fn rewind(&mut self) -> Result<(), Error> {
         self.decoder = Decoder::default();
         self.file.rewind().map_err(Error::at(&self.path))
+    }
+
+    fn time(&self) -> Time {
+        Time(self.decoder.taken_at_ms().unwrap_or(0))
+    }
+
+    fn place(&self) -> Option<MomentPlace> {
+        None
     }
 }

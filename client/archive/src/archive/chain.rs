@@ -14,7 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use trandb_backup::changes::{Position, Start};
+use trandb_backup::changes::{Change, Position, Start, Transaction};
 
 use super::{
     base::{BaseReader, backup_time},
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     error::Error,
-    files::{hidden, names_in},
+    files::{hidden, name_of, paths_in},
     time::Time,
 };
 
@@ -92,8 +92,10 @@ impl Chain {
 
     /// The number of the last segment, open or complete; 0 without any.
     pub(crate) fn last_number(&self) -> Result<u64, Error> {
-        let names = names_in(&self.path)?;
-        let numbers = names.iter().filter_map(|name| segment_number(name));
+        let paths = paths_in(&self.path)?;
+        let numbers = paths
+            .iter()
+            .filter_map(|path| segment_number(&name_of(path)));
         Ok(numbers.max().unwrap_or(0))
     }
 
@@ -123,13 +125,32 @@ impl Chain {
 
     /// Reads all files.
     pub(crate) fn verify(&self) -> Result<(), Error> {
-        let mut base = self.open_base()?;
-        base.verify()?;
+        self.open_base()?.verify()?;
+        self.for_each_transaction(|_| {})
+    }
+
+    /// The time of the last transaction that has put a key with `prefix`, before the chain's first defect.
+    pub(super) fn last_put(&self, prefix: &str) -> Option<Time> {
+        let mut last = None;
+        let _ = self.for_each_transaction(|transaction| {
+            for (key, change) in &transaction.changes {
+                if matches!(change, Change::Put(..)) && key.as_str().starts_with(prefix) {
+                    last = Some(Time(transaction.time));
+                }
+            }
+        });
+        last
+    }
+
+    fn for_each_transaction(&self, mut visit: impl FnMut(&Transaction)) -> Result<(), Error> {
         let (last, mut end) = (self.last_number()?, None);
         for number in 1..=last {
-            end = self
-                .open_segment(number, last, end.as_ref())?
-                .read_to_end()?;
+            let mut segment = self.open_segment(number, last, end.as_ref())?;
+            end = segment.start().map(|start| start.position().clone());
+            while let Some(batch) = segment.next_batch()? {
+                batch.transactions.iter().for_each(&mut visit);
+                end = Some(batch.end);
+            }
         }
         Ok(())
     }
@@ -181,13 +202,12 @@ impl Chain {
 
     /// Deletes the files of the chain, the hidden base last. The directory stays if it has other files.
     pub(super) fn remove_files(&self) -> Result<(), Error> {
-        let is_ours = |name: &String| {
+        for path in paths_in(&self.path)? {
+            let name = name_of(&path);
             let name = name.trim_start_matches('.').trim_end_matches(".new");
-            name == MANIFEST_NAME || segment_number(name).is_some()
-        };
-        let names = names_in(&self.path)?.into_iter().filter(is_ours);
-        for path in names.map(|name| self.path.join(name)) {
-            fs::remove_file(&path).map_err(Error::at(path))?;
+            if name == MANIFEST_NAME || segment_number(name).is_some() {
+                fs::remove_file(&path).map_err(Error::at(&path))?;
+            }
         }
         let _ = fs::remove_file(hidden(&self.base()));
         let _ = fs::remove_dir(&self.path);

@@ -1,12 +1,14 @@
-//! An archive: a directory of chains. All functions block for the disk.
+//! An archive: a directory of chains and single backups. All functions block for the disk.
 
 mod base;
 pub(crate) mod chain;
+mod choice;
 pub(crate) mod manifest;
 mod moment;
 pub(crate) mod pruning;
 mod segment;
 pub(crate) mod segment_writer;
+mod states;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -21,8 +23,9 @@ use std::{
 };
 
 pub use self::{
-    base::backup_time,
+    base::{Keys, read_backup},
     moment::{Moment, MomentPlace},
+    states::{State, has_prefix},
     timeline::{Break, Period},
 };
 use self::{
@@ -32,7 +35,7 @@ use self::{
 };
 use crate::{
     error::Error,
-    files::{GrowingFile, create_directory, names_in, open_private},
+    files::{GrowingFile, create_directory, name_of, open_private, paths_in},
     time::Time,
 };
 
@@ -69,23 +72,10 @@ pub enum Choice {
 pub struct Verified {
     /// The times that can be restored, in the order of the log.
     pub periods: Vec<Period>,
-    /// The first defect of each chain that has one.
+    /// The intact single backups, newest first.
+    pub backups: Vec<State>,
+    /// The first defect of each chain that has one, and of each other file that may hold a backup.
     pub defects: Vec<Error>,
-}
-
-/// The gaps of an archive. The database may have lost data in each of them.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Gaps {
-    /// The last moment before each gap, oldest first.
-    pub ends_before: Vec<Time>,
-    /// The last moment of all.
-    pub last: Time,
-    /// Whether a gap lies right before the newest chain, and the database may have lost data in it.
-    pub is_recent: bool,
-    /// Whether the chains were written in several directories. If so, the last moment is chosen by wall-clock time
-    /// alone.
-    pub is_mixed: bool,
 }
 
 impl Archive {
@@ -148,13 +138,11 @@ impl Archive {
 
     /// The directories that have the name of a chain, in the order of their names.
     fn directories(&self) -> Result<Vec<Chain>, Error> {
-        let names = names_in(&self.path)?;
-        let mut times: Vec<_> = names
+        let paths = paths_in(&self.path)?;
+        let times = paths
             .iter()
-            .filter_map(|name| Time::from_file_name(name))
-            .collect();
-        times.sort_unstable();
-        let chains = times.into_iter().map(|time| Chain::new(&self.path, time));
+            .filter_map(|path| Time::from_file_name(&name_of(path)));
+        let chains = times.map(|time| Chain::new(&self.path, time));
         Ok(chains.filter(|chain| chain.path.is_dir()).collect())
     }
 
@@ -200,24 +188,23 @@ impl Archive {
         Ok(chains)
     }
 
-    /// Returns the chains to read. Fails with [`Error::Empty`] if there are none.
-    fn some_chains(&self) -> Result<Vec<ListedChain>, Error> {
-        let chains = self.chains()?;
-        if !chains.is_empty() {
-            return Ok(chains);
+    /// Like [`chains`](Self::chains), but the directory may be a chain itself.
+    fn readable_chains(&self) -> Result<Vec<ListedChain>, Error> {
+        let mut chains = self.chains()?;
+        if chains.is_empty() {
+            chains.extend(Chain::at(&self.path)?.map(|chain| ListedChain {
+                manifest: Manifest::read(&chain.manifest()).unwrap_or_default(),
+                chain,
+                is_stored: false,
+            }));
         }
-        let chain = Chain::at(&self.path)?.ok_or_else(|| Error::Empty(self.path.clone()))?;
-        Ok(vec![ListedChain {
-            manifest: Manifest::read(&chain.manifest()).unwrap_or_default(),
-            chain,
-            is_stored: false,
-        }])
+        Ok(chains)
     }
 
-    /// Whether `directory` has the name of a chain. An archive ignores all other directories in it.
-    pub fn has_name_of_chain(directory: &Path) -> bool {
-        let name = directory.file_name().and_then(|name| name.to_str());
-        name.and_then(Time::from_file_name).is_some()
+    /// Returns the chains to read. Fails with [`Error::Empty`] if there are none.
+    fn some_chains(&self) -> Result<Vec<ListedChain>, Error> {
+        let chains = Some(self.readable_chains()?).filter(|chains| !chains.is_empty());
+        chains.ok_or_else(|| Error::Empty(self.path.clone()))
     }
 
     /// Whether `file` is the base of a chain, so that it lacks the changes beside it.
@@ -250,18 +237,25 @@ impl Archive {
 
     /// Reads all files.
     pub fn verify(&self) -> Result<Verified, Error> {
-        let chains = self.some_chains()?;
+        let (chains, mut files) = (self.readable_chains()?, self.single_backups()?);
+        files.read();
+        if chains.is_empty() && files.found.is_empty() && files.unread.is_empty() {
+            return Err(Error::Empty(self.path.clone()));
+        }
         let mut timeline = Timeline::read(&chains, self.now(), true);
         // An older chain whose base was deleted is like a chain that was deleted: it leaves a gap.
         let is_deleted =
             |index: usize| index + 1 < chains.len() && !chains[index].chain.base().exists();
         timeline.defects.retain(|(index, _)| !is_deleted(*index));
+        let of_files = files.unread.into_iter().map(|(_, defect)| defect);
         Ok(Verified {
             periods: timeline.periods(),
+            backups: files.found,
             defects: timeline
                 .defects
                 .into_iter()
-                .map(|(_, defect)| defect)
+                .map(|(_, it)| it)
+                .chain(of_files)
                 .collect(),
         })
     }
@@ -273,36 +267,6 @@ impl Archive {
             .into_iter()
             .find(|listed| listed.chain.begin == moment.chain);
         Ok(chain.and_then(|listed| listed.manifest.database.id))
-    }
-
-    /// Returns the defects that show without reading all files.
-    pub fn obvious_defects(&self) -> Result<Vec<Error>, Error> {
-        let timeline = Timeline::read(&self.chains()?, self.now(), false);
-        Ok(timeline.defects.into_iter().map(|(_, it)| it).collect())
-    }
-
-    /// Returns the gaps, if there are any.
-    pub fn gaps(&self) -> Result<Option<Gaps>, Error> {
-        let chains = self.some_chains()?;
-        let (earlier, newest) = chains.split_at(chains.len() - 1);
-        let timeline = Timeline::read(&chains, self.now(), false);
-        let periods = timeline.periods();
-        let pairs = periods
-            .windows(2)
-            .filter(|pair| pair[1].after == Some(Break::Gap));
-        let ends_before: Vec<_> = pairs.map(|pair| pair[0].last).collect();
-        Ok(periods
-            .last()
-            .filter(|_| !ends_before.is_empty())
-            .map(|last| Gaps {
-                ends_before,
-                last: last.last,
-                is_recent: timeline.ends_after_a_gap()
-                    && !pruning::has_lost_nothing(earlier, newest),
-                is_mixed: chains
-                    .windows(2)
-                    .any(|pair| pair[0].manifest.lineage != pair[1].manifest.lineage),
-            }))
     }
 
     /// Returns the keys at the time `at`, or at the last moment.
@@ -390,8 +354,9 @@ fn period_of(
     at: Time,
     occurrence: Option<NonZeroUsize>,
 ) -> Result<usize, Error> {
-    let has_it = |index: &usize| (periods[*index].first..=periods[*index].last).contains(&at);
-    let found: Vec<_> = (0..periods.len()).filter(has_it).collect();
+    let found: Vec<_> = (0..periods.len())
+        .filter(|it| periods[*it].has(at))
+        .collect();
     let chosen = match (occurrence, &found[..]) {
         (_, []) => {
             return Err(Error::NotCovered {

@@ -16,6 +16,7 @@ use crate::{
     blocks::{deadline_after, entry_bytes, groups, ttl_until},
     error::Error,
     overlay::Overlay,
+    restore::Origin as _,
     source::Drift,
     time::Time,
 };

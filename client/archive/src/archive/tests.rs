@@ -17,7 +17,7 @@ use super::{
     segment_writer::SegmentWriter,
 };
 use crate::{
-    Archive, Break, Error, Period, Time,
+    Archive, Break, Choice, Error, Period, Time,
     database::Database,
     files::{create_directory, hidden},
 };
@@ -128,14 +128,13 @@ fn time_outside_of_all_chains_is_refused_with_its_neighbours() {
         refusal(13_002).contains("between 1970-01-01T00:00:13.001Z and 1970-01-01T00:00:20.000Z")
     );
     assert!(refusal(21_002).ends_with("the last moment is 1970-01-01T00:00:21.001Z"));
-    let last_gap = || {
-        Archive::new(folder.path())
-            .gaps()
-            .unwrap()
-            .filter(|gaps| gaps.is_recent)
-            .map(|gaps| (gaps.ends_before, gaps.last))
+    let choose = || {
+        let mut notes = Vec::new();
+        let chosen = Archive::new(folder.path()).choose(Choice::Last, None, &mut notes);
+        (chosen.is_ok(), notes)
     };
-    assert_eq!(last_gap(), Some((vec![Time(13_001)], Time(21_001))));
+    let (is_chosen, advice) = choose();
+    assert!(!is_chosen && advice[0].contains("--at"), "{advice:?}");
 
     chain(&folder, 20_500, vec![batch(30_000, &[])]);
     let period = |first, last, after| Period {
@@ -151,7 +150,8 @@ fn time_outside_of_all_chains_is_refused_with_its_neighbours() {
             period(20_000, 30_001, Some(Break::Gap))
         ]
     );
-    assert_eq!(last_gap(), None);
+    let (is_chosen, warnings) = choose();
+    assert!(is_chosen && warnings[0].contains("after 1970-01-01T00:00:13.001Z"));
 }
 
 #[test]

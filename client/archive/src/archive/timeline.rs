@@ -32,6 +32,12 @@ pub struct Period {
     pub after: Option<Break>,
 }
 
+impl Period {
+    pub(super) fn has(&self, time: Time) -> bool {
+        (self.first..=self.last).contains(&time)
+    }
+}
+
 /// The reason why one period ends and another one begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Break {
@@ -169,12 +175,9 @@ impl Timeline {
     /// Whether the last period is the newest chain alone, and a gap lies before it.
     pub(super) fn ends_after_a_gap(&self) -> bool {
         let newest = self.runs.last().map(|run| run.chain);
-        let gaps = self
-            .periods
-            .iter()
-            .filter(|(period, _)| period.after == Some(Break::Gap));
-        gaps.into_iter()
-            .any(|(_, runs)| Some(self.runs[runs.start].chain) == newest)
+        self.periods.iter().any(|(period, runs)| {
+            period.after == Some(Break::Gap) && Some(self.runs[runs.start].chain) == newest
+        })
     }
 }
 

@@ -63,7 +63,13 @@ pub enum Error {
         /// The id and the place of the database that it belongs to.
         owner: String,
     },
-    /// The directory has no chain with a complete base.
+    /// Something may hold a backup, but is no file of the directory itself.
+    #[error("{} is not among the states of this directory", .0.display())]
+    Misplaced(PathBuf),
+    /// The newest state may not be the one that the user wants, for this reason.
+    #[error("{0}")]
+    Doubtful(String),
+    /// The directory has no backup.
     #[error("{} has no backup", .0.display())]
     Empty(PathBuf),
     /// The archive lacks the moment.

@@ -10,7 +10,7 @@ use std::{
 
 use trandb_backup::changes::Position;
 
-use crate::{archive::chain::Chain, error::Error, files::blocking};
+use crate::{archive::chain::Chain, error::Error, files::blocking, restore::Origin as _};
 
 /// The number of blocks of a base that one call reads. This bounds the wait of a follower that is stopping.
 const BLOCKS_PER_CALL: usize = 64;
@@ -39,13 +39,17 @@ impl Audit {
     /// Fails if a complete file of the chain is missing or damaged.
     pub(super) async fn check(&mut self) -> Result<(), Error> {
         let intact = self.intact.clone();
-        let is_unchanged = blocking(move || {
-            let mut unchanged = intact.iter().map(|(path, old)| Ok(stamp(path)? == *old));
-            unchanged.try_fold(true, |all, one: Result<_, Error>| {
-                Ok::<_, Error>(all && one?)
-            })
+        let stamps = blocking(move || {
+            intact
+                .iter()
+                .map(|(path, _)| stamp(path))
+                .collect::<Result<Vec<_>, _>>()
         });
-        if !is_unchanged.await? || self.intact.is_empty() {
+        let is_unchanged = stamps
+            .await?
+            .iter()
+            .eq(self.intact.iter().map(|(_, stamp)| stamp));
+        if !is_unchanged || self.intact.is_empty() {
             (self.intact, self.end) = (vec![self.read_base().await?], None);
         }
         while let Some(segment) = self.read_next_segment().await? {

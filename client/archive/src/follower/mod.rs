@@ -28,10 +28,10 @@ use tokio::{
 use trandb_backup::{RESTORE_KEY, changes::Position};
 use trandb_client::Client;
 
-pub use self::progress::Progress;
 use self::{
     audit::Audit, lock::LockedArchive, new_chain::NewChain, recorder::Recorder, sample::Sample,
 };
+pub use self::{progress::Progress, sample::read_marks};
 use crate::{
     archive::{
         Archive,
@@ -42,7 +42,7 @@ use crate::{
     },
     database::{Database, Fate, Place},
     error::Error,
-    mirror::{MirrorState, STATE_KEY, is_bookkeeping},
+    mirror::is_bookkeeping,
     source::{self, Changes, Snapshots},
     time::Time,
 };
@@ -256,11 +256,10 @@ impl Follower {
             && !matches!(self.place, Place::Endpoints(_))
         {
             // A short restore may be over before this check.
-            let is_new = self.is_empty().await?
-                || self.is_being_restored().await?
+            let is_new = self.awaits_data().await?
                 || Sample::of(archive, &newest.chain)
                     .await?
-                    .has_value_in(&self.client)
+                    .has_match_in(&self.client, |saved, present| saved == present)
                     .await?;
             self.memory().is_new = is_new;
         }
@@ -276,14 +275,11 @@ impl Follower {
     /// Guesses whether `chain` belongs to this database or its predecessor. Used if the chain does not name its
     /// database.
     async fn resembles(&self, archive: &LockedArchive, chain: &Chain) -> Result<bool, Error> {
-        if self.place == Place::ServerInMemory
-            || self.is_empty().await?
-            || self.is_being_restored().await?
-        {
+        if self.place == Place::ServerInMemory || self.awaits_data().await? {
             return Ok(true);
         }
         let sample = Sample::of(archive, chain).await?;
-        Ok(sample.is_empty() || sample.has_key_in(&self.client).await?)
+        Ok(sample.is_empty() || sample.has_match_in(&self.client, |_, _| true).await?)
     }
 
     /// Whether the database has no keys, apart from the two bookkeeping keys of restores and mirrors.
@@ -292,16 +288,10 @@ impl Follower {
         Ok(first.iter().all(|listed| is_bookkeeping(&listed.key)))
     }
 
-    async fn is_being_restored(&self) -> Result<bool, Error> {
-        Ok(sample::read(&self.client, RESTORE_KEY).await?.is_some())
-    }
-
-    /// Whether the database is a mirror whose copy is incomplete.
-    async fn is_being_mirrored(&self) -> Result<bool, Error> {
-        let state = sample::read(&self.client, STATE_KEY).await?;
-        Ok(state
-            .and_then(|state| MirrorState::parse(&state.value()))
-            .is_some_and(|state| !state.is_consistent()))
+    /// Whether the database is empty, or is being restored.
+    async fn awaits_data(&self) -> Result<bool, Error> {
+        Ok(self.is_empty().await?
+            || read_marks(&self.client).await?.unfinished == Some(RESTORE_KEY))
     }
 
     /// Waits while the database is being restored or copied into, and while it is empty and the archive is not. A
@@ -316,7 +306,7 @@ impl Follower {
         loop {
             // In this order, since a restore may write its first keys meanwhile.
             if !(has_chains && self.is_empty().await?) {
-                if !(self.is_being_restored().await? || self.is_being_mirrored().await?) {
+                if read_marks(&self.client).await?.unfinished.is_none() {
                     return Ok(());
                 } else if !has_reported {
                     report(Progress::AwaitsRestore);

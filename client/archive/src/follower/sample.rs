@@ -1,10 +1,10 @@
-//! Some keys of a base, which tell whether a database has data of an archive.
+//! Single keys that tell about a database: whether it has data of an archive, and whether it is a copy.
 
-use trandb_backup::Block;
-use trandb_client::{Client, RangeEntry};
+use trandb_backup::{Block, Contents, MIRROR_KEY, RESTORE_KEY};
+use trandb_client::{Client, RangeEntry, Value};
 
 use super::lock::LockedArchive;
-use crate::{archive::chain::Chain, error::Error};
+use crate::{archive::chain::Chain, error::Error, restore::Origin as _};
 
 /// The most keys and the longest value of a sample.
 const KEYS_MAX: usize = 1_000;
@@ -31,18 +31,8 @@ impl Sample {
         self.0.is_empty()
     }
 
-    /// Whether the database has one of the keys.
-    pub(super) async fn has_key_in(&self, client: &Client) -> Result<bool, Error> {
-        self.has_match_in(client, |_, _| true).await
-    }
-
-    /// Whether the database has one of the keys with its value.
-    pub(super) async fn has_value_in(&self, client: &Client) -> Result<bool, Error> {
-        self.has_match_in(client, |saved, present| saved == present)
-            .await
-    }
-
-    async fn has_match_in(
+    /// Whether the database has one of the keys, with a value that `matches` the saved one.
+    pub(super) async fn has_match_in(
         &self,
         client: &Client,
         matches: fn(&[u8], &[u8]) -> bool,
@@ -59,8 +49,20 @@ impl Sample {
     }
 }
 
+/// Reads the keys that a mirror and a restore keep in their target, and returns what they tell.
+pub async fn read_marks(client: &Client) -> Result<Contents, Error> {
+    let mut contents = Contents::default();
+    for key in [MIRROR_KEY, RESTORE_KEY] {
+        if let Some(entry) = read(client, key).await? {
+            let value = Value::try_from(entry.value().to_vec()).unwrap_or_default();
+            contents.add(&vec![(entry.key, value, None)]);
+        }
+    }
+    Ok(contents)
+}
+
 /// Reads a key as a page. The follower within a server reaches no route of a single key.
-pub(super) async fn read(client: &Client, key: &str) -> Result<Option<RangeEntry>, Error> {
+async fn read(client: &Client, key: &str) -> Result<Option<RangeEntry>, Error> {
     let mut page = client.list(key).limit(1).values().await?;
     Ok(page.values.pop().filter(|entry| entry.key.as_str() == key))
 }

@@ -44,9 +44,11 @@ impl Refusal {
             Error::Mirror(MirrorError::SameDatabase | MirrorError::OtherPrefix(_)) => {
                 Self::WrongFlag
             }
-            Error::Ambiguous { .. } => Self::ChoiceNeeded,
+            Error::Ambiguous { .. } | Error::Doubtful(_) => Self::ChoiceNeeded,
             Error::Empty(_) | Error::NotCovered { .. } => Self::NoBackup,
-            Error::Invalid { .. } | Error::Missing(_) | Error::Cut(_) => Self::InvalidBackup,
+            Error::Invalid { .. } | Error::Missing(_) | Error::Cut(_) | Error::Misplaced(_) => {
+                Self::InvalidBackup
+            }
             Error::OtherDatabase { .. } => Self::OtherDatabase,
             _ => return None,
         })

@@ -73,11 +73,7 @@ impl KeyProgress {
 
     /// The size of the counted values, the time and the rate so far, for a summary.
     pub(crate) fn totals(&self) -> Totals {
-        Totals {
-            bytes: self.value_bytes,
-            seconds: self.began.elapsed().as_secs_f64(),
-            keys_per_second: per_second(self.keys(), self.began.elapsed().as_secs_f64()),
-        }
+        Totals::new(self.keys(), self.value_bytes, self.began)
     }
 }
 
@@ -110,6 +106,17 @@ pub(crate) struct Totals {
     bytes: u64,
     seconds: f64,
     keys_per_second: u64,
+}
+
+impl Totals {
+    pub(crate) fn new(keys: u64, bytes: u64, began: Instant) -> Self {
+        let seconds = began.elapsed().as_secs_f64();
+        Self {
+            bytes,
+            seconds,
+            keys_per_second: per_second(keys, seconds),
+        }
+    }
 }
 
 impl std::fmt::Display for Totals {

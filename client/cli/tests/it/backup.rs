@@ -241,6 +241,11 @@ fn directory_gives_its_newest_backup_unless_that_has_lost_most_keys() {
     assert!(restore(&fake).stderr.contains("/before-the-loss"));
     assert_eq!(fake.entries(), entries(&[block(2, 60)]));
     trandb(&["backup", "verify", path]).ok();
+    let at = |time, fake: &Fake| trandb_at(&fake.url(), &["restore", path, "--at", time]);
+    let fake = Fake::start();
+    at("1970-01-01T00:00:00.999Z", &fake).fails_with(4);
+    at("1970-01-01T00:00:01.999Z", &fake).ok();
+    assert_eq!(fake.entries(), entries(&[block(1, 100)]));
 
     save(&folder, "grown.backup", 3, 30);
     save(&folder, "newest.backup", 4, 10);
@@ -284,13 +289,6 @@ fn worse_backup_is_never_restored_unasked() {
         bad(
             3_000,
             Some(("trandb/mirror", r#"{"prefix":"","time":3000}"#)),
-        ),
-        bad(
-            3_000,
-            Some((
-                "trandb/mirror",
-                r#"{"prefix":"","time":1000,"cursor":"any"}"#,
-            )),
         ),
     ]
     .map(|bad| ("good.backup", &good[..], bad));

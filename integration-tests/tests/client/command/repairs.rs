@@ -140,7 +140,13 @@ async fn database_that_mirrors_a_prefix_repairs_its_own_keys() {
         .commit_under_new_id(&nothing, &predicates)
         .await
         .expect("claimed");
-    assert_eq!(repair(&shell, &backup, " --replace"), Ok([0, 1, 0, 0, 0]));
+    for (options, expected) in [
+        ("prices/ --replace --dry-run", Err(4)),
+        (" --replace --dry-run", Ok([0, 1, 0, 0, 0])),
+        (" --replace", Ok([0, 1, 0, 0, 0])),
+    ] {
+        assert_eq!(repair(&shell, &backup, options), expected, "{options}");
+    }
     assert_eq!(
         repair(&shell, &backup, "own --replace"),
         Ok([0, 0, 0, 1, 0])
@@ -165,4 +171,5 @@ fn empty_backup_empties_a_prefix_and_a_damaged_one_changes_nothing() {
     }
     assert_eq!(repair(&shell, &empty, "p/ --replace"), Ok([0, 0, 1, 0, 0]));
     assert_eq!(shell.ok("list"), "q");
+    assert_eq!(repair(&shell, &empty, "p/ --replace"), Err(4));
 }

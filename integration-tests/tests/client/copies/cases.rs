@@ -406,12 +406,8 @@ async fn chains_of_two_directories_stay_apart() {
         })
         .collect();
     let archive = bucket.archive();
-    assert!(
-        archive
-            .gaps()
-            .expect("readable")
-            .is_some_and(|gaps| gaps.is_mixed && gaps.ends_before.len() == 1)
-    );
+    let chosen = archive.choose(trandb_archive::Choice::Last, None, &mut Vec::new());
+    assert!(matches!(chosen, Err(Error::Doubtful(_))));
     assert_eq!(
         read(&mut archive.moment(None).expect("a moment"), 0).len(),
         2

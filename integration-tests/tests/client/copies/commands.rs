@@ -122,8 +122,26 @@ async fn mixture_gives_its_newest_state_but_no_database_that_has_lost_its_keys()
     for key in ["a", "b"] {
         source.client().put(key, "v").await.expect("written");
     }
+    save(&source, &mut followed, "base").await;
+    source.client().put("brief", "v").await.expect("written");
+    sleep(Duration::from_secs(1)).await;
+    source.client().delete("brief").await.expect("deleted");
     save(&source, &mut followed, "followed").await;
     followed.stop().await;
+    // A repair finds a key that only moments within the chain have.
+    for (key, code) in [("brief", 0), ("never", 4)] {
+        run(&server, &followed, &format!("put {key}/new 1"), 0);
+        let repair = |state: &str| format!("restore {state} --prefix {key} --replace");
+        let refusal = run(&server, &followed, &repair("@"), 4);
+        run(
+            &server,
+            &followed,
+            &repair(refusal.split('`').nth(1).unwrap_or("@")),
+            code,
+        );
+    }
+    assert_eq!(run(&server, &followed, "list", 0), "brief\nnever/new\n");
+    run(&server, &followed, "delete --all", 0);
     let dry_run = |followed: &Followed, code| run(&server, followed, "restore @ --dry-run", code);
     assert!(dry_run(&followed, 0).contains("would restore 3 keys"));
 
@@ -133,7 +151,7 @@ async fn mixture_gives_its_newest_state_but_no_database_that_has_lost_its_keys()
     sleep(KEEP / 2).await;
     followed.stop().await;
     let refusal = dry_run(&followed, 4);
-    assert!(refusal.contains("has 1 key, but"), "{refusal}");
+    assert!(refusal.contains("has 1 key of"), "{refusal}");
     let advice = refusal.split('`').nth(1).expect("an advice");
     run(&server, &followed, &format!("restore {advice}"), 0);
     assert_eq!(run(&server, &followed, "get k", 0), "followed");

@@ -6,7 +6,7 @@ use std::{
     future::pending,
     num::NonZeroUsize,
     ops::RangeInclusive,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -67,6 +67,10 @@ impl Followed {
             foreign_files: Vec::new(),
             has_lost_files: false,
         }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.folder.path()
     }
 
     pub(super) fn archive(&self) -> Archive {
@@ -265,8 +269,10 @@ impl Followed {
 
     pub(super) fn add_foreign_file(&mut self, rng: &mut Rng) {
         let folder = rng.choice(self.chains()).filter(|_| rng.bool());
+        // Beside the chains, such a name would count as an unreadable backup.
+        let packed = folder.as_ref().map_or("export.gz", |_| "base.backup.gz");
         let name = rng
-            .choice(["notes.txt", "1.changes", "base.backup.gz"])
+            .choice(["notes.txt", "1.changes", packed])
             .expect("a name");
         let path = folder
             .unwrap_or_else(|| self.folder.path().to_owned())

@@ -5,6 +5,7 @@
 //!
 //! - every moment of the archive and of the mirror is such a state, with its times to live;
 //! - each saved moment within the time to keep can be restored, and so can the last one before each loss of data;
+//! - single backups beside the chains are listed, chosen and kept by the same rules;
 //! - a restore that succeeds has exactly the moment that it began with;
 //! - no mirror has changed keys that may exist nowhere else, unless the operator has confirmed that;
 //! - the end of a mirror leaves ordinary keys, and a record that keeps its command out of the prefix.
@@ -18,6 +19,7 @@ mod long_lists;
 mod mirrored;
 mod moved;
 mod restoring;
+mod singles;
 mod site;
 mod source;
 pub(super) mod standby;
@@ -37,6 +39,7 @@ use self::{
     followed::{Followed, KEEP},
     mirrored::Mirrored,
     moved::Moved,
+    singles::Singles,
     site::{Loss, Site, TrueClock},
     source::Source,
 };
@@ -120,6 +123,7 @@ struct World {
     clock: TrueClock,
     source: Source,
     followed: Followed,
+    singles: Singles,
     mirrored: Mirrored,
     moved: Moved,
     seen: Seen,
@@ -129,11 +133,13 @@ impl World {
     async fn tell_story(seed: Seed, seen: &Seen) {
         let (clock, mut story) = (TrueClock::start(), seed.rng("story"));
         let mut moves = seed.rng("moves");
+        let (followed, mut files) = (Followed::new(clock, seen), seed.rng("files"));
         let mut world = Self {
             rng: seed.rng("details"),
             clock,
             source: Source::start(clock),
-            followed: Followed::new(clock, seen),
+            singles: Singles::new(&followed, seen),
+            followed,
             mirrored: Mirrored::new(clock, seen),
             moved: Moved::new(clock, seen),
             seen: seen.clone(),
@@ -150,6 +156,7 @@ impl World {
             } else {
                 Event::draw(&mut story)
             };
+            Box::pin(world.draw_single_backup(&mut files)).await;
             println!("{seed}: {event:?}");
             Box::pin(world.undergo(event)).await;
             world.write_and_check().await;
@@ -165,6 +172,30 @@ impl World {
         self.followed.mark(&self.source).await;
         self.followed.check(&self.source);
         self.followed.check_last_moment(&self.source);
+    }
+
+    async fn draw_single_backup(&mut self, rng: &mut Rng) {
+        // The file may be newer than the last moment.
+        let is_alone = rng.u8(..4) == 0;
+        if is_alone {
+            self.followed.kill().await;
+            self.source.write(rng).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        let (source, followed, now) = (&self.source, &self.followed, self.clock.now());
+        match rng.u8(..6) {
+            0 | 1 => self.singles.save(source, followed, rng),
+            2..=4 => {
+                self.singles
+                    .save_regularly(source, &followed.archive(), now)
+                    .await
+            }
+            _ => Singles::check_unreadable(source, followed, rng),
+        }
+        self.singles.check(source, followed, rng);
+        if is_alone {
+            self.followed.mark(&self.source).await;
+        }
     }
 
     /// Lets `time` pass, with a write in every few seconds.
@@ -271,6 +302,7 @@ impl World {
         let had_gap = std::mem::replace(&mut self.mirrored.has_gap, true);
         if loss != Loss::Changes {
             self.followed.before_loss(&self.source);
+            self.singles.note_loss();
             // A crash loses only writes since the last start. A mirror that stands at an earlier gap has none of them.
             if !(loss == Loss::Writes && had_gap) {
                 self.mirrored.become_last_copy().await;
@@ -300,7 +332,7 @@ impl World {
             );
         };
         stay_down(self).await;
-        if self.rng.bool() {
+        if self.rng.u8(..4) > 0 {
             let (site, moment) = (
                 self.source.site.clone(),
                 self.followed.moment_of(mark).expect("the last copy"),
@@ -346,6 +378,11 @@ fn random_stories() {
         "Kept",
         "AwaitsRestore",
         "Ambiguous",
+        "chosen moment",
+        "newest single backup",
+        "single backup of a time",
+        "pruned regular backup",
+        "kept regular backup",
         "resumed restore",
         "resume of another moment",
         "restore that differs",

@@ -21,11 +21,6 @@ impl Countdown {
         Self { every, last: None }
     }
 
-    /// Whether the directory had backups at the last update.
-    pub(super) fn has_backups(&self) -> bool {
-        matches!(&self.last, Some((backups, ..)) if !backups.is_empty())
-    }
-
     /// Returns the time until a backup is due, given the sorted times of the directory's `backups`.
     pub(super) fn update(&mut self, backups: Vec<SystemTime>, now: SystemTime) -> Duration {
         let mut left = latest_backup(&backups, now).map_or(Duration::ZERO, |latest| {

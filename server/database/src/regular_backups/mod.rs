@@ -4,8 +4,10 @@ mod countdown;
 mod directory;
 mod ownership;
 mod schedule;
+mod status;
 
 pub use self::{
-    directory::{BackupDirectory, latest_backup},
-    schedule::{BackupSchedule, BackupTask, system_time},
+    directory::BackupDirectory,
+    schedule::{BackupSchedule, BackupTask},
+    status::BackupStatus,
 };

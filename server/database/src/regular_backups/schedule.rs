@@ -3,6 +3,7 @@
 use std::{
     num::NonZeroUsize,
     path::PathBuf,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -12,24 +13,26 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
 };
-use tracing::{error, info};
-use trandb_backup::{Encoder, RESTORE_KEY};
-use trandb_common::{Key, Value};
+use tracing::{error, info, warn};
+use trandb_backup::{
+    Contents, Encoder, MIRROR_KEY, NO_NEW_STATE, RESTORE_KEY, Series, count_recoveries,
+};
+use trandb_common::Key;
 
 use super::{
     countdown::Countdown,
     directory::{BackupDirectory, PartialBackup},
     ownership::Ownership,
+    status::BackupStatus,
 };
 use crate::{
     Database,
-    backup::BackupReader,
     clock::{new_epoch, wall_clock},
     shards::Shards,
 };
 
-/// The key in which a mirror keeps its state, as JSON.
-const MIRROR_KEY: &str = "trandb/mirror";
+/// The time between two looks at a database that is empty or incomplete, or whose backup another process is writing.
+const WAIT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The longest time between two looks at the directory, also after a failed backup.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
@@ -59,23 +62,21 @@ pub struct BackupTask {
     /// The owner of the directory if this is a single server. A node acts for its cluster.
     server_name: Option<String>,
     ownership: Option<Ownership>,
-    /// Whether another database owns the directory. The backups still belong to that database after it has
-    /// stopped.
-    is_refused: bool,
+    status: Arc<BackupStatus>,
     is_owner: watch::Sender<bool>,
 }
 
 /// The result of one look at the directory.
+#[derive(PartialEq, Eq)]
 enum Outcome {
     /// The next backup is due after this time.
     NotDue(Duration),
     /// Another process is writing a backup.
     Busy,
-    Written,
     /// The database is empty. A server that has lost its data must not displace the backups that hold it.
     Empty,
-    /// A restore or a mirror has written only a part of the keys.
-    Incomplete,
+    /// The present data is not saved, for this reason.
+    Stopped(String),
 }
 
 impl BackupTask {
@@ -89,10 +90,13 @@ impl BackupTask {
         let mut task = Self {
             directory: BackupDirectory::new(&schedule.directory),
             countdown: Countdown::new(schedule.every),
+            status: Arc::new(BackupStatus {
+                interval: schedule.every,
+                ..BackupStatus::default()
+            }),
             schedule,
             server_name: (!is_node).then(|| format!("server {:x}", new_epoch())),
             ownership: None,
-            is_refused: false,
             is_owner: watch::Sender::default(),
         };
         drop(
@@ -114,36 +118,40 @@ impl BackupTask {
         self.is_owner.subscribe()
     }
 
-    /// Runs until the future is dropped. A backup is due when the latest one is as old as the interval,
+    /// Returns the status, which is kept up to date while the task runs.
+    pub fn status(&self) -> Arc<BackupStatus> {
+        Arc::clone(&self.status)
+    }
+
+    /// Runs until the future is dropped. A backup is due when the latest intact one is as old as the interval,
     /// or there is none.
-    pub async fn run<S: Shards>(mut self, database: &Database<S>) {
+    pub async fn run<S: Shards>(self, database: &Database<S>) {
+        let (status, directory) = (self.status(), self.directory.clone());
+        tokio::join!(status.measure(&directory), self.write_regularly(database));
+    }
+
+    async fn write_regularly<S: Shards>(mut self, database: &Database<S>) {
         let deadline = Instant::now() + START_WAIT_MAX;
         while !database.cluster_report().report.status.ready && Instant::now() < deadline {
             sleep(START_POLL_INTERVAL).await;
         }
-        let retry_delay = CHECK_INTERVAL.min(self.schedule.every);
-        let mut was_empty = false;
+        let mut previous = None;
         loop {
             let outcome = self.write_if_due(database).await;
-            let is_empty = matches!(outcome, Ok(Outcome::Empty | Outcome::Incomplete));
-            if is_empty && !was_empty {
-                info!(
-                    "no backup was written: the database is empty, or has only a part of its keys"
-                );
+            match &outcome {
+                Ok(outcome) if previous.as_ref() == Some(outcome) => {}
+                Ok(Outcome::NotDue(_) | Outcome::Busy) => {}
+                Ok(Outcome::Empty) => info!("no backup was written: the database is empty"),
+                Ok(Outcome::Stopped(cause)) => warn!("{NO_NEW_STATE}: {cause}"),
+                Err(error) => error!("{NO_NEW_STATE}: {error:#}"),
             }
-            was_empty = is_empty;
-            let delay = match outcome {
-                Ok(Outcome::NotDue(left)) => left.min(CHECK_INTERVAL),
-                Ok(Outcome::Written) => Duration::ZERO,
-                // Wait a whole interval, so that the operator has time to restore a backup.
-                Ok(Outcome::Empty) if self.countdown.has_backups() => self.schedule.every,
-                Ok(Outcome::Empty | Outcome::Incomplete | Outcome::Busy) => retry_delay,
-                Err(error) => {
-                    error!(error = format!("{error:#}"), "no backup was written");
-                    retry_delay
-                }
+            previous = outcome.ok();
+            let delay = match previous {
+                Some(Outcome::NotDue(left)) => left.min(CHECK_INTERVAL),
+                Some(_) => WAIT_INTERVAL,
+                None => CHECK_INTERVAL,
             };
-            sleep(delay).await;
+            sleep(delay.min(self.schedule.every)).await;
         }
     }
 
@@ -160,24 +168,25 @@ impl BackupTask {
         if let Some(left) = self.time_left().await? {
             return Ok(Outcome::NotDue(left));
         }
-        if is_incomplete(database).await? {
-            return Ok(Outcome::Incomplete);
+        if let Some(key) = unfinished_copy(database).await? {
+            return Ok(Outcome::incomplete(key));
         }
-        self.write(partial, database.begin_backup().await?).await
+        self.write(partial, database).await
     }
 
     /// Takes the directory again, which may have been removed or replaced.
     async fn renew_ownership<S: Shards>(&mut self, database: &Database<S>) -> anyhow::Result<()> {
-        if !self.is_refused {
+        let is_refused = &self.status.is_refused;
+        if !is_refused.load(Relaxed) {
             let cluster = database.cluster_report().report.status.cluster;
             let owner = self.server_name.clone().or(cluster);
             let owner = owner.context("this node has not joined its cluster")?;
             let directory = self.directory.clone();
             self.ownership = spawn_blocking(move || Ownership::take(&directory, &owner)).await??;
-            self.is_refused = self.ownership.is_none();
-            self.is_owner.send_replace(!self.is_refused);
+            is_refused.store(self.ownership.is_none(), Relaxed);
+            self.is_owner.send_replace(self.ownership.is_some());
         }
-        if self.is_refused {
+        if is_refused.load(Relaxed) {
             return Err(self.refusal());
         }
         Ok(())
@@ -194,33 +203,52 @@ impl BackupTask {
     /// Returns the time until the next backup, or `None` if it is due.
     async fn time_left(&mut self) -> anyhow::Result<Option<Duration>> {
         let directory = self.directory.clone();
-        let backups = spawn_blocking(move || directory.list()).await?;
+        let backups = spawn_blocking(move || directory.list_to_intact(now())).await?;
         let backups = backups
             .with_context(|| format!("cannot list {}", self.schedule.directory.display()))?;
-        let left = self.countdown.update(backups, system_time(wall_clock()));
+        let left = self.countdown.update(backups, now());
         Ok(Some(left).filter(|left| !left.is_zero()))
+    }
+
+    /// Returns the series of the next backup: that of the latest backup, unless the database may have lost data since.
+    async fn series<S: Shards>(&self, database: &Database<S>) -> anyhow::Result<Series> {
+        let directory = self.directory.clone();
+        let latest = spawn_blocking(move || directory.series(directory.latest(now())?)).await?;
+        let overview = database.cluster_report();
+        let (id, status) = (
+            overview.database.unwrap_or_default(),
+            overview.report.status,
+        );
+        let recoveries = count_recoveries(status.groups.iter().map(|group| group.epoch));
+        let name = |run: &str| format!("{id} {recoveries} {run}");
+        let writer = name(overview.runs.first().map_or("", String::as_str));
+        let has_kept_all = |earlier: &Series| {
+            earlier.writer == writer || overview.runs.iter().any(|run| earlier.writer == name(run))
+        };
+        let id = latest
+            .filter(has_kept_all)
+            .map_or_else(new_epoch, |it| it.id);
+        Ok(Series { id, writer })
     }
 
     async fn write<S: Shards>(
         &self,
         mut partial: PartialBackup,
-        mut reader: BackupReader<S>,
+        database: &Database<S>,
     ) -> anyhow::Result<Outcome> {
         let context = || format!("cannot write to {}", self.schedule.directory.display());
+        let series = self.series(database).await?;
+        let (mut reader, mut contents) = (database.begin_backup().await?, Contents::default());
         let (taken_at_ms, keep) = (wall_clock(), self.schedule.keep);
-        let (mut encoder, header) = Encoder::begin(taken_at_ms);
+        let (mut encoder, header) = Encoder::begin_in(&series, taken_at_ms);
         let written = spawn_blocking(move || partial.write(&header).map(|()| partial));
         partial = written.await?.with_context(context)?;
-        let mut has_data = false;
         while let Some(block) = reader.next_block().await? {
+            contents.add(&block);
             // A restore or a copy may have begun since the first look.
-            if block
-                .iter()
-                .any(|(key, value, _)| shows_missing_keys(key.as_str(), value))
-            {
-                return Ok(Outcome::Incomplete);
+            if let Some(key) = contents.unfinished {
+                return Ok(Outcome::incomplete(key));
             }
-            has_data |= block.iter().any(|(key, ..)| key.as_str() != MIRROR_KEY);
             let written = spawn_blocking(move || {
                 partial
                     .write(&encoder.block(block))
@@ -228,48 +256,46 @@ impl BackupTask {
             });
             (partial, encoder) = written.await?.with_context(context)?;
         }
-        if !has_data {
+        if !contents.has_data {
             return Ok(Outcome::Empty);
         }
         let published = spawn_blocking(move || {
             partial.write(&encoder.end())?;
-            partial.publish(system_time(taken_at_ms), keep)
+            partial.publish(UNIX_EPOCH + Duration::from_millis(taken_at_ms), keep)
         });
         published.await?.with_context(context)?;
-        Ok(Outcome::Written)
+        let age = Duration::from_millis(taken_at_ms - contents.time_ms(taken_at_ms));
+        Ok(if age.saturating_sub(WAIT_INTERVAL) > self.schedule.every {
+            Outcome::Stopped("this database is a mirror that has fallen behind".to_owned())
+        } else {
+            Outcome::NotDue(Duration::ZERO)
+        })
     }
 }
 
-/// Whether a restore or a mirror has written only a part of the keys.
+impl Outcome {
+    fn incomplete(key: &str) -> Self {
+        Self::Stopped(format!("the key {key} marks the data as incomplete"))
+    }
+}
+
+/// Returns the key of a restore or a mirror that has written only a part of the keys.
 ///
-/// Their records tell that, and change together with their claims. A claim alone must not stop the backups, because a
-/// token for one prefix can take one.
-async fn is_incomplete<S: Shards>(database: &Database<S>) -> anyhow::Result<bool> {
-    for key in [RESTORE_KEY, MIRROR_KEY] {
-        let found = database
-            .get(&Key::new(key)?)
-            .await
-            .map_err(|error| anyhow!("cannot read {key}: {error:?}"))?;
-        if found.is_some_and(|found| shows_missing_keys(key, &found.value)) {
-            return Ok(true);
+/// These keys change together with their claims. A claim alone must not stop the backups, because a token for one
+/// prefix can take one.
+async fn unfinished_copy<S: Shards>(
+    database: &Database<S>,
+) -> anyhow::Result<Option<&'static str>> {
+    let mut contents = Contents::default();
+    for key in [Key::new(MIRROR_KEY)?, Key::new(RESTORE_KEY)?] {
+        let found = database.get(&key).await;
+        if let Some(found) = found.map_err(|error| anyhow!("cannot read {key}: {error:?}"))? {
+            contents.add(&vec![(key, found.value, None)]);
         }
     }
-    Ok(false)
+    Ok(contents.unfinished)
 }
 
-/// Whether this is the record of a restore, or the state of an incomplete mirror.
-fn shows_missing_keys(key: &str, value: &Value) -> bool {
-    let holds_no_moment = |state: serde_json::Value| {
-        state.get("cursor").is_some_and(serde_json::Value::is_null)
-            || state["partial_until"].is_number()
-            || state["is_source_incomplete"] == true
-            || state["is_source_being_restored"] == true
-    };
-    key == RESTORE_KEY
-        || key == MIRROR_KEY && serde_json::from_slice(value.as_bytes()).is_ok_and(holds_no_moment)
-}
-
-/// Converts a time in milliseconds since 1970.
-pub fn system_time(milliseconds: u64) -> SystemTime {
-    UNIX_EPOCH + Duration::from_millis(milliseconds)
+pub(super) fn now() -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(wall_clock())
 }

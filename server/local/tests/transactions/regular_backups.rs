@@ -109,46 +109,41 @@ async fn only_the_oldest_backups_are_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_backup_follows_the_first_key_within_a_minute() {
-    let fixture = Fixture::empty(0);
-    fixture.start(1).await;
-    sleep(5 * MINUTE).await;
-    assert_eq!(fixture.backups(), []);
-    fixture.harness.put(&keys()[2], "").await;
-    sleep(MINUTE).await;
-    assert_eq!(fixture.backups().len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn empty_database_displaces_no_backup() {
+async fn empty_database_displaces_no_backup_and_gets_one_within_a_minute_of_its_first_key() {
     let fixture = Fixture::empty(3);
     let old = fixture.backups();
     fixture.start(1).await;
-    // A restore has begun, and has the whole interval to finish.
-    fixture.harness.put(&keys()[0], "").await;
-    sleep(EVERY / 2).await;
+    sleep(5 * MINUTE).await;
     assert_eq!(fixture.backups(), old);
-    sleep(EVERY / 2).await;
-    assert_eq!(fixture.backups().len(), 1);
+    fixture.harness.put(&keys()[2], "").await;
+    sleep(MINUTE).await;
+    assert!(matches!(fixture.backups()[..], [new] if new > old[2]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn unfinished_copy_displaces_no_backup() {
-    for (key, record, is_whole) in [
-        ("trandb/restore", "{}", false),
-        ("trandb/mirror", r#"{"cursor":"any"}"#, true),
-        ("trandb/mirror", r#"{"cursor":null}"#, false),
-        ("trandb/mirror", r#"{"partial_until":1}"#, false),
-        ("trandb/mirror", r#"{"is_source_incomplete":true}"#, false),
+    let mirror = |fields| ("trandb/mirror", format!(r#"{{"key_prefix":"",{fields}}}"#));
+    for ((key, record), is_whole) in [
+        (("trandb/restore", "{}".to_owned()), false),
         (
-            "trandb/mirror",
-            r#"{"is_source_being_restored":true}"#,
+            ("trandb/mirror", r#"{"promoted_prefix":""}"#.to_owned()),
+            true,
+        ),
+        (mirror(r#""cursor":"any""#), true),
+        (mirror(r#""cursor":null"#), false),
+        (mirror(r#""cursor":"any","partial_until":1"#), false),
+        (
+            mirror(r#""cursor":"any","is_source_incomplete":true"#),
+            false,
+        ),
+        (
+            mirror(r#""cursor":"any","is_source_being_restored":true"#),
             false,
         ),
     ] {
         let (fixture, key) = (Fixture::filled(1).await, Key::new(key).expect("legal"));
         let old = fixture.backups();
-        fixture.harness.put(&key, record).await;
+        fixture.harness.put(&key, &record).await;
         fixture.start(1).await;
         assert_eq!(fixture.backups() != old, is_whole, "{key} {record}");
     }
@@ -183,11 +178,17 @@ async fn removed_directory_gets_a_backup_within_a_minute() {
 #[tokio::test(start_paused = true)]
 async fn directory_that_another_server_has_taken_is_left_alone() {
     let fixture = Fixture::filled(0).await;
-    fixture.start(1).await;
+    let task = fixture.prepare(&fixture.path(), 1).expect("free");
+    let (status, database) = (task.status(), Arc::clone(&fixture.harness.0));
+    tokio::spawn(async move { task.run(&database).await });
+    sleep(MINUTE / 2).await;
+    assert!(status.latest_timestamp() > 0);
     fs::remove_dir_all(fixture.path()).expect("own files");
-    let stranger = Fixture::empty(0).prepare(&fixture.path(), 1);
-    sleep(2 * MINUTE).await;
-    drop(stranger.expect("a free directory"));
+    let stranger = Fixture::filled(0).await;
+    let theirs = stranger.prepare(&fixture.path(), 1).expect("free");
+    let _ = tokio::time::timeout(2 * MINUTE, theirs.run(&stranger.harness.0)).await;
+    assert_eq!(status.latest_timestamp(), 0, "the backup is not ours");
+    fs::remove_dir_all(fixture.path()).expect("own files");
     sleep(2 * MINUTE).await;
     assert_eq!(fixture.backups(), []);
 }

@@ -49,12 +49,11 @@ export function* backupFindings(scrape) {
     const remedy = `Let \`trandb restore\` finish, or run it again. To give it up: \`trandb claim end ${id}\`.`;
     yield finding("problem", "A restore is not finished.", `Keys may be missing, and the servers write no regular backups. ${remedy}`);
   }
-  const { regular, continuous, interval } = backupsOf(scrape);
-  const last = Math.max(regular ?? 0, continuous ?? 0);
+  const { regular, interval } = backupsOf(scrape);
   const hasKeys = scrape.samples("shard_keys").some(({ value }) => value > 0);
-  if (hasKeys && last > 0 && serverTime - last > 2 * interval + OVERDUE_MARGIN_SECONDS) {
-    const sentence = `The last backup is ${formatDuration(serverTime - last)} old.`;
-    yield finding("warning", sentence, "`trandb doctor` or this node's log names the cause.");
+  if (hasKeys && regular && serverTime - regular > 2 * interval + OVERDUE_MARGIN_SECONDS) {
+    const sentence = `The last backup is ${formatDuration(serverTime - regular)} old.`;
+    yield finding("problem", sentence, "`trandb doctor` or this node's log names the cause.");
   }
 }
 

@@ -1,8 +1,10 @@
 //! The space on the file system of the data directory.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
-use super::measurement::Measurement;
+use tokio::{sync::watch, task::spawn_blocking, time::sleep};
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The space on a file system, in bytes. Blocks that are reserved for root are not counted.
 #[derive(Debug, Clone, Copy)]
@@ -12,9 +14,20 @@ pub(crate) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(super) fn watch(path: &Path) -> Measurement<Self> {
+    /// Measures once, and then in the background until the result is dropped. A stalled file system therefore delays no
+    /// request for metrics.
+    pub(super) fn watch(path: &Path) -> watch::Receiver<Option<Self>> {
         let path = path.to_owned();
-        Measurement::start(move || Self::measure(&path))
+        let measure = move || Self::measure(&path);
+        let (sender, receiver) = watch::channel(measure());
+        tokio::spawn(async move {
+            while !sender.is_closed() {
+                sleep(MEASURE_INTERVAL).await;
+                let measured = spawn_blocking(measure.clone()).await;
+                sender.send_replace(measured.ok().flatten());
+            }
+        });
+        receiver
     }
 
     fn measure(path: &Path) -> Option<Self> {

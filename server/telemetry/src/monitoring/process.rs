@@ -1,10 +1,11 @@
 //! The settings and surroundings of the process.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use trandb_database::{clock::wall_clock, regular_backups::BackupSchedule};
+use tokio::sync::watch;
+use trandb_database::{clock::wall_clock, regular_backups::BackupStatus};
 
-use super::{BackupStatus, DiskSpace, measurement::Measurement};
+use super::DiskSpace;
 use crate::system;
 
 /// The settings and surroundings of the process.
@@ -20,16 +21,16 @@ pub struct ProcessInfo {
     pub exposure: Option<String>,
     /// The commit of the program, as `--version` prints it.
     pub commit: Option<&'static str>,
-    pub(crate) backups: BackupStatus,
-    disk_space: Option<Measurement<DiskSpace>>,
+    /// The state of regular backups.
+    pub backups: Arc<BackupStatus>,
+    disk_space: Option<watch::Receiver<Option<DiskSpace>>>,
 }
 
 impl ProcessInfo {
-    /// Describes this process, and begins to measure its directories. Must be called within the runtime.
+    /// Describes this process, and begins to measure its data directory. Must be called within the runtime.
     pub fn new(
         settings: BTreeMap<String, String>,
         exposure: Option<String>,
-        backups: Option<&BackupSchedule>,
         data_dir: Option<&Path>,
     ) -> Self {
         Self {
@@ -38,7 +39,7 @@ impl ProcessInfo {
             settings,
             exposure,
             commit: None,
-            backups: backups.map(BackupStatus::watch).unwrap_or_default(),
+            backups: Arc::default(),
             disk_space: data_dir.map(DiskSpace::watch),
         }
     }
@@ -52,6 +53,6 @@ impl ProcessInfo {
 
     /// Returns the space for the data directory, if there is one.
     pub(crate) fn disk_space(&self) -> Option<DiskSpace> {
-        self.disk_space.as_ref()?.latest()
+        *self.disk_space.as_ref()?.borrow()
     }
 }

@@ -5,17 +5,18 @@
 use std::{fs, io::ErrorKind, path::Path, time::Duration};
 
 use reqwest::{Client, Response};
+use trandb_archive::Time;
 use trandb_backup::Decoder;
 use trandb_client::Endpoint;
 
 use super::{
-    file,
-    summary::{Contents, Summary, count_block},
+    reading,
+    summary::{Summary, Tally},
 };
 use crate::{
     context::Context,
     failure::{Exit, Failure, Refusal},
-    io::{interrupt::Interrupt, output::Output, progress::KeyProgress},
+    io::{interrupt::Interrupt, output::Output},
     options::global::Global,
 };
 
@@ -40,7 +41,8 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
         () = interrupt.pressed() => return Err(Failure::new(interrupt.exit(), "interrupted: no backup was saved")),
         copied = async { copy(request_any(global).await?, &mut output).await } => copied?,
     };
-    if let Some(path) = path.filter(|_| output.appears_at_the_end() && !summary.is_worth_keeping())
+    if let Some(path) =
+        path.filter(|_| output.appears_at_the_end() && !summary.contents.is_worth_keeping())
     {
         check_is_dispensable(path)?;
     }
@@ -55,7 +57,7 @@ fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     // A file that cannot be read to its end may still have keys.
-    if is_blank || file::verify(path).is_ok_and(|earlier| !earlier.is_worth_keeping()) {
+    if is_blank || reading::verify(path).is_ok_and(|earlier| !earlier.contents.is_worth_keeping()) {
         return Ok(());
     }
     let what = format!(
@@ -123,18 +125,13 @@ async fn copy(mut response: Response, output: &mut Output) -> Result<Summary, Fa
             .with_hint("take it again; the server's log may have the reason")
     };
     let invalid = |error| Failure::new(Exit::RetryLater, format!("the response {error}"));
-    let mut progress = KeyProgress::new(None, false);
-    let (mut decoder, mut contents) = (Decoder::default(), Contents::default());
+    let (mut decoder, mut tally) = (Decoder::default(), Tally::new(None));
     while let Some(bytes) = response.chunk().await.map_err(cut_off)? {
         decoder.push(&bytes);
         while let Some(block) = decoder.next_block().map_err(invalid)? {
-            count_block(&mut progress, &block);
-            contents.add(&block);
+            tally.add(&block);
         }
         output.write(&bytes)?;
-        progress.advance_bar(bytes.len() as u64);
     }
-    let mut summary = Summary::new(&progress, decoder.finish().map_err(invalid)?);
-    summary.contents = contents;
-    Ok(summary)
+    Ok(tally.summary(Time(decoder.finish().map_err(invalid)?)))
 }

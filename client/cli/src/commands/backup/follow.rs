@@ -1,16 +1,19 @@
 //! `backup --follow` and `backup verify DIRECTORY`.
 
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use serde_json::json;
-use trandb_archive::{Archive, Break, Error, Follower, Period, Place, Progress};
+use trandb_archive::{Archive, Break, Follower, Period, Place, Progress};
 
-use super::{directory::single_backups, file};
+use super::summary::{Notes, Summary};
 use crate::{
     commands::following::{Following, Lag, future_warning},
     context::Context,
     failure::{Exit, Failure, Refusal},
-    io::{output::Output, print::as_json},
+    io::{output::Output, print::as_json, progress::Totals},
     options::global::Global,
 };
 
@@ -59,52 +62,27 @@ pub(super) async fn follow(
         .await
 }
 
-/// Reads all files of an archive, and prints the periods that it can restore. Then it fails for its defects.
+/// Reads all files of a directory, and prints the states that it can restore. Then it fails for its defects.
 pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
-    let verified = match Archive::new(directory).verify() {
-        Err(empty @ Error::Empty(_)) => return verify_files(directory, empty, json),
-        verified => verified?,
-    };
+    let (began, verified) = (Instant::now(), Archive::new(directory).verify()?);
+    for state in &verified.backups {
+        let totals = Totals::new(state.contents.keys, state.contents.value_bytes, began);
+        let notes = &mut Notes::new(json, Some(state));
+        Summary::new(state.contents, state.taken_at, totals)
+            .say(&format!("{state}: verified"), notes)?;
+    }
     let mut output = Output::stdout();
     for period in &verified.periods {
         output.write(&describe(period, json)?)?;
     }
     output.finish()?;
-    let mut defects = verified.defects.into_iter().map(Failure::from);
-    let Some(first) = defects.next() else {
-        return Ok(());
-    };
-    let all = defects.fold(first.summary(), |all, next| {
-        format!("{all}; {}", next.summary())
-    });
-    if first.exit != Exit::Refused {
-        return Err(Failure::new(first.exit, all));
-    }
-    let failure = Failure::refused(Refusal::InvalidBackup, all);
-    Err(match verified.periods[..] {
-        [] => failure,
-        _ => failure.with_hint("the moments that are listed can still be restored"),
-    })
-}
-
-/// Reads the single backups of a directory without an archive. Fails with `empty` if it has none.
-fn verify_files(directory: &Path, empty: Error, json: bool) -> Result<(), Failure> {
-    let mut defects = Vec::new();
-    let files = single_backups(directory, &mut defects)?;
-    for state in &files {
-        match file::verify(&state.path) {
-            Ok(mut summary) => {
-                summary.from = Some(state.to_string());
-                summary.say(&format!("{state}: verified"), json)?;
-            }
-            Err(failure) if failure.exit == Exit::Refused => defects.push(failure.summary()),
-            Err(failure) => return Err(failure),
-        }
-    }
-    match (&files[..], &defects[..]) {
-        ([], []) => Err(empty.into()),
-        (_, []) => Ok(()),
-        _ => Err(Failure::refused(Refusal::InvalidBackup, defects.join("; "))),
+    let defects: Vec<_> = verified.defects.into_iter().map(Failure::from).collect();
+    let all = Vec::from_iter(defects.iter().map(Failure::summary)).join("; ");
+    match defects.first().map(|first| first.exit) {
+        None => Ok(()),
+        Some(Exit::Refused) => Err(Failure::refused(Refusal::InvalidBackup, all)
+            .with_hint("any state that is listed can still be restored")),
+        Some(exit) => Err(Failure::new(exit, all)),
     }
 }
 

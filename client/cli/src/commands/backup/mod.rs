@@ -2,15 +2,12 @@
 //!
 //! Tests: `tests/it/backup.rs` and `integration-tests/tests/cluster/backups.rs`.
 
-mod directory;
-mod doubts;
 mod download;
-mod file;
 mod follow;
-mod origin;
+mod reading;
+mod rehearsal;
 mod repair;
 mod restore;
-mod state;
 mod summary;
 
 use std::{path::PathBuf, time::Duration};
@@ -18,6 +15,7 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 
 pub(crate) use self::restore::{Restore, restore};
+use self::summary::Notes;
 use super::following::Following;
 use crate::{
     context::Context,
@@ -86,11 +84,12 @@ pub(crate) async fn run(global: &Global, options: &Backup) -> Result<(), Failure
     if options.command.is_some() {
         Interrupt::exit_at_a_signal()?;
     }
+    let notes = &mut Notes::new(global.json, None);
     match &options.command {
         Some(BackupCommand::Verify { file }) if file.is_dir() => follow::verify(file, global.json),
-        Some(BackupCommand::Verify { file }) => file::verify(file)?.say("verified", global.json),
+        Some(BackupCommand::Verify { file }) => reading::verify(file)?.say("verified", notes),
         None => download::download(global, options.file.as_deref())
             .await?
-            .say("saved", global.json),
+            .say("saved", notes),
     }
 }

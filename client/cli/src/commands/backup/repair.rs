@@ -5,33 +5,35 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
+    path::Path,
     time::Duration,
 };
 
-use futures_util::TryStreamExt as _;
 use serde::Serialize;
 use serde_json::json;
+use tokio::task::spawn_blocking;
 use trandb_archive::{
-    MirrorState, Origin as _, RestoreError, STATE_KEY, Time, claims_of, groups, is_bookkeeping,
+    Archive, Error, MirrorState, Origin as _, RestoreError, STATE_KEY, Time, claims_of, groups,
+    has_prefix, is_bookkeeping, patiently,
 };
-use trandb_backup::RESTORE_KEY;
+use trandb_backup::{RESTORE_KEY, memory_bytes};
 use trandb_client::{
-    Check, Client, Key, Mutation, TransactionOps, Ttl, Value, Version, predicate::Predicates,
+    Check, Client, Key, Mutation, TransactionOps, Ttl, Value, Version, claim::Claim,
+    predicate::Predicates,
 };
-use trandb_common::limits::{RANGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
+use trandb_common::limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, TRANSACTION_OPERATIONS_MAX};
 
-use super::origin::{Opened, Origin};
+use super::{
+    Restore,
+    reading::Reading,
+    rehearsal,
+    summary::{Notes, Summary},
+};
 use crate::{
     commands::export::with_session_ttls,
     context::Context,
     failure::{Exit, Failure, Refusal},
-    io::{
-        escape,
-        output::Output,
-        print::as_json,
-        progress::{self, format_key_count},
-    },
+    io::{escape, output::Output, print::as_json, progress::format_key_count},
 };
 
 /// The tolerance for a time to live. It covers rounding and the clock difference between two machines.
@@ -40,26 +42,13 @@ const TTL_ERROR: Duration = Duration::from_secs(5);
 /// The keys of the backup, with their values and times to live.
 type Saved = BTreeMap<Key, (Value, Option<Ttl>)>;
 
-/// The treatment of keys that differ from the backup, or are missing from it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Newer {
-    Refuse,
-    Keep,
-    Replace,
-}
-
-/// A repair of one prefix.
-pub(super) struct Repair<'a> {
-    pub(super) prefix: &'a str,
-    pub(super) newer: Newer,
-    pub(super) is_dry_run: bool,
-}
-
 /// The keys that a repair compares.
 struct Scope<'a> {
     prefix: &'a str,
     /// The parts of the prefix that the database mirrors from elsewhere.
     mirrored: Vec<String>,
+    /// The id of the database.
+    database: Option<String>,
 }
 
 /// A write, and the version that its key must still have.
@@ -72,6 +61,8 @@ struct Differences {
     changed: Vec<Write>,
     surplus: Vec<Write>,
     equal: u64,
+    /// The memory of the present values that `changed` and `surplus` would free.
+    freed_bytes: u64,
 }
 
 #[derive(Serialize)]
@@ -83,95 +74,130 @@ struct Report {
     unchanged: u64,
     /// The keys that differ from the backup, and stay.
     kept: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    from: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
 }
 
-impl Repair<'_> {
-    pub(super) async fn run(&self, context: &Context, opened: &mut Opened) -> Result<(), Failure> {
-        let (client, origin) = (&context.client, &mut opened.origin);
-        let (scope, mut warnings) = (
-            Scope::of(client, self.prefix).await?,
-            opened.warnings.clone(),
-        );
-        for prefix in &scope.mirrored {
-            let warning = format!("the keys of {prefix:?} are a mirror, and stay as they are");
-            if !context.json {
-                progress::say(format!("warning: {warning}\n").as_bytes());
-            }
-            warnings.push(warning);
-        }
-        let saved = read(client, origin, &scope, self.newer).await?;
-        let (taken_at, age) = (origin.summary().taken_at, Time::now().since(origin.time()));
-        let mut differences = compare(client, &scope, saved, age).await?;
-        let kept = differences.keep_newer(self.newer, &taken_at)?;
-        let Differences {
-            mut missing,
-            mut changed,
-            mut surplus,
-            equal,
-        } = differences;
-        let mut skipped = Vec::new();
-        if self.is_dry_run {
-            for (action, writes) in [
-                ("delete", &surplus),
-                ("replace", &changed),
-                ("create", &missing),
-            ] {
-                list(action, writes.iter().map(|(it, _)| it.key()), context.json)?;
-            }
-        } else {
-            if !surplus.is_empty() && !context.json {
-                let keys = format_key_count(count(&surplus));
-                progress::say(format!("deleting {keys} that the backup lacks\n").as_bytes());
-            }
-            for writes in [&mut surplus, &mut changed, &mut missing] {
-                skipped.extend(write(client, writes).await?);
-            }
-        }
-        let report = Report {
-            taken_at,
-            created: count(&missing),
-            replaced: count(&changed),
-            deleted: count(&surplus),
-            unchanged: equal,
-            kept,
-            from: opened.from.clone(),
-            dry_run: self.is_dry_run,
-            warnings,
-        };
-        if skipped.is_empty() {
-            return report.say(context.json);
-        }
-        list("skipped", &skipped, context.json)?;
-        let what = format!(
-            "clients have written {} during the repair, which it has skipped. Otherwise it has {report}",
-            format_key_count(skipped.len() as u64)
-        );
-        Err(Failure::new(Exit::Conflict, what)
-            .with_hint("repeat the command to repair the listed keys too. If they keep changing, stop their writers"))
+pub(super) async fn repair(
+    context: &Context,
+    options: &Restore,
+    prefix: &str,
+    origin: &mut Reading,
+    notes: &mut Notes,
+) -> Result<(), Failure> {
+    let client = &context.client;
+    let database = patiently(|| client.cluster_overview()).await?.database;
+    // Another id is no error, because a restored database has a new one.
+    if let Some(moment) = origin.place()
+        && let Some(archived) = Archive::new(&options.file).database_of(&moment)?
+        && let Some(present) = database.as_ref().filter(|it| **it != archived)
+    {
+        notes.warn(format!(
+            "the archive is of the database {archived}, and this one is {present}"
+        ));
     }
+    let scope = Scope::of(client, prefix, database).await?;
+    for prefix in &scope.mirrored {
+        notes.warn(format!(
+            "the keys of {prefix:?} are a mirror, and stay as they are"
+        ));
+    }
+    let (saved, has_keys) = read(origin, &scope, options).await?;
+    let Summary { time, taken_at, .. } = origin.summary();
+    let mut found = compare(client, &scope, saved, Time::now().since(time)).await?;
+    let kept = found.keep_newer(options, &taken_at)?;
+    // A state without keys that the user has named may be meant to undo their creation.
+    let is_named = options.at.is_some() || notes.from.is_none();
+    if !has_keys && (found.surplus.is_empty() || !is_named) {
+        return Err(refuse_empty_state(&options.file, prefix, &taken_at).await);
+    }
+    let mut skipped = Vec::new();
+    if options.dry_run {
+        found.rehearse(context).await?;
+    } else {
+        if !found.surplus.is_empty() {
+            let keys = format_key_count(count(&found.surplus));
+            notes.tell(&format!("deleting {keys} that the backup lacks"));
+        }
+        for writes in [&mut found.surplus, &mut found.changed, &mut found.missing] {
+            skipped.extend(write(client, writes).await?);
+        }
+    }
+    let report = Report {
+        taken_at,
+        created: count(&found.missing),
+        replaced: count(&found.changed),
+        deleted: count(&found.surplus),
+        unchanged: found.equal,
+        kept,
+        dry_run: options.dry_run,
+    };
+    if skipped.is_empty() {
+        return notes.finish(time, &report.describe(), &report);
+    }
+    list("skipped", &skipped, context.json)?;
+    let (keys, rest) = (format_key_count(skipped.len() as u64), report.describe());
+    let what = format!(
+        "clients have written {keys} during the repair, which it has skipped. Otherwise it has {rest}"
+    );
+    Err(Failure::new(Exit::Conflict, what)
+        .with_hint("repeat the command to repair the listed keys too. If they keep changing, stop their writers"))
+}
+
+/// Refuses a state that has no key of the prefix, and names one that has some.
+async fn refuse_empty_state(path: &Path, prefix: &str, time: &str) -> Failure {
+    let what =
+        format!("the state of {time} has no key with the prefix {prefix:?}. Nothing is written");
+    let (archive, prefix) = (Archive::new(path), prefix.to_owned());
+    let hint = match spawn_blocking(move || archive.newest_with(&prefix)).await {
+        Ok(Ok(Some(state))) => format!("a state that has such keys is `{state}`"),
+        Ok(Ok(None)) => "no other state has such keys: check the prefix".to_owned(),
+        _ => "name another backup, or a directory with backups".to_owned(),
+    };
+    Failure::refused(Refusal::NoBackup, what).with_hint(hint)
 }
 
 impl<'a> Scope<'a> {
     /// A claim on the whole prefix is left to the server, which refuses the writes and names the way out.
-    async fn of(client: &Client, prefix: &'a str) -> Result<Self, Failure> {
+    async fn of(
+        client: &Client,
+        prefix: &'a str,
+        database: Option<String>,
+    ) -> Result<Self, Failure> {
         let claims = claims_of(client).await?.into_iter().flatten();
-        let mut mirrored: Vec<_> = claims.map(|it| it.prefix).collect();
-        if let Some(unclaimed) = prefix_of_unclaimed_mirror(client).await? {
-            if prefix.starts_with(&unclaimed) {
+        let mut scope = Self {
+            prefix,
+            mirrored: claims.map(|it| it.prefix).collect(),
+            database,
+        };
+        let entry = match patiently(|| client.get(STATE_KEY)).await {
+            Err(Error::Database(error)) if error.code() == Some("forbidden") => None,
+            entry => entry?,
+        };
+        // An earlier release writes a mirror without a claim. A restore may have brought the state of another database.
+        if let Some(entry) = entry.filter(|it| scope.is_own_state(&it.value))
+            && let Some(state) = MirrorState::parse(&entry.value).filter(|it| it.claim().is_none())
+        {
+            if prefix.starts_with(state.prefix()) {
                 let what = format!("the keys of {prefix:?} are a mirror of another database");
                 let hint = "repair that database, or switch over with `trandb mirror promote`";
                 return Err(Failure::refused(Refusal::WrongFlag, what).with_hint(hint));
             }
-            mirrored.push(unclaimed);
+            scope.mirrored.push(state.prefix().to_owned());
         }
-        mirrored.retain(|it| it != prefix && it.starts_with(prefix));
-        Ok(Self { prefix, mirrored })
+        scope
+            .mirrored
+            .retain(|it| it != prefix && it.starts_with(prefix));
+        Ok(scope)
+    }
+
+    /// Whether the `state` of a mirror names this database as its target. A backup with that state then has this
+    /// database's own keys too.
+    fn is_own_state(&self, state: &[u8]) -> bool {
+        let state: serde_json::Value = serde_json::from_slice(state).unwrap_or_default();
+        self.database
+            .as_ref()
+            .is_some_and(|own| state["target"]["id"] == *own)
     }
 
     /// Whether the scope has all keys that begin with `text`, apart from mirrored parts below it.
@@ -184,45 +210,49 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// The prefix of a mirror that an earlier release writes without a claim.
-async fn prefix_of_unclaimed_mirror(client: &Client) -> Result<Option<String>, Failure> {
-    let entry = match client.get(STATE_KEY).await {
-        Err(error) if error.code() == Some("forbidden") => None,
-        entry => entry?,
-    };
-    let Some(entry) = entry else { return Ok(None) };
-    match MirrorState::parse(&entry.value) {
-        // A restore or an import may have brought the state of another database.
-        Some(state) if state.claim().is_none() && is_own_state(client, &entry.value).await? => {
-            Ok(Some(state.prefix().to_owned()))
-        }
-        _ => Ok(None),
-    }
-}
-
 impl Differences {
-    /// Drops the writes that `newer` forbids, and returns their number.
-    fn keep_newer(&mut self, newer: Newer, taken_at: &str) -> Result<u64, Failure> {
+    /// Drops the writes to changed and added keys, unless the `options` allow them. Returns their number.
+    fn keep_newer(&mut self, options: &Restore, taken_at: &str) -> Result<u64, Failure> {
         let (changed, added) = (count(&self.changed), count(&self.surplus));
-        match (newer, self.changed.first().or(self.surplus.first())) {
-            (Newer::Refuse, Some((example, _))) => {
-                let what = format!(
-                    "since {taken_at} the prefix has {} changed and {} added, such as {:?}. Nothing is written",
-                    format_key_count(changed),
-                    format_key_count(added),
-                    example.key()
-                );
-                Err(Failure::new(Exit::Conflict, what).with_hint(
-                    "--if-absent keeps them and writes only the missing keys; --replace undoes them; either \
-                     with --dry-run lists its writes",
-                ))
-            }
-            (Newer::Keep, _) => {
-                (self.changed, self.surplus) = Default::default();
-                Ok(changed + added)
-            }
-            _ => Ok(0),
+        if options.if_absent {
+            (self.changed, self.surplus, self.freed_bytes) = Default::default();
+            return Ok(changed + added);
         }
+        let newer = self.changed.first().or(self.surplus.first());
+        let Some((example, _)) = newer.filter(|_| !options.replace) else {
+            return Ok(0);
+        };
+        let (changed, added, key) = (
+            format_key_count(changed),
+            format_key_count(added),
+            example.key(),
+        );
+        let what = format!(
+            "since {taken_at} the prefix has {changed} changed and {added} added, such as {key:?}. Nothing is written"
+        );
+        Err(Failure::new(Exit::Conflict, what).with_hint(
+            "--if-absent keeps them and writes only the missing keys; --replace undoes them; either with --dry-run \
+             lists its writes",
+        ))
+    }
+
+    /// Lists the writes, unless the database would refuse them.
+    async fn rehearse(&self, context: &Context) -> Result<(), Failure> {
+        let actions = [
+            ("delete", &self.surplus),
+            ("replace", &self.changed),
+            ("create", &self.missing),
+        ];
+        let writes = || actions.iter().flat_map(|(_, all)| *all).map(|(it, _)| it);
+        let refuses =
+            |claim: &Claim| writes().any(|it| it.key().as_str().starts_with(&claim.prefix));
+        let added = writes().filter_map(|it| Some(memory_bytes(it.key(), it.value()?.len())));
+        let growth = added.sum::<u64>().saturating_sub(self.freed_bytes);
+        rehearsal::check(&context.client, refuses, growth).await?;
+        for (action, writes) in actions {
+            list(action, writes.iter().map(|(it, _)| it.key()), context.json)?;
+        }
+        Ok(())
     }
 }
 
@@ -247,15 +277,16 @@ fn list<'a>(
     output.finish()
 }
 
-/// Reads the keys of `scope`. Fails if the backup may lack keys that the repair would then treat as new.
+/// Reads the keys of `scope`, and tells whether the backup has any key of its prefix.
+/// Fails if the backup may lack keys that the repair would then treat as new.
 async fn read(
-    client: &Client,
-    origin: &mut Origin,
+    origin: &mut Reading,
     scope: &Scope<'_>,
-    newer: Newer,
-) -> Result<Saved, Failure> {
-    let (mut saved, mut state, mut defect) = (Saved::new(), None, None);
+    options: &Restore,
+) -> Result<(Saved, bool), Failure> {
+    let (mut saved, mut state, mut defect, mut has_keys) = (Saved::new(), None, None, false);
     while let Some(block) = origin.next_block()? {
+        has_keys |= has_prefix(&block, scope.prefix);
         for (key, value, ttl) in block {
             if key.as_str() == STATE_KEY {
                 state = Some(value);
@@ -276,7 +307,7 @@ async fn read(
         if !mirror.is_consistent() && (is_within || scope.covers(mirrored)) {
             defect = Some(RestoreError::IncompleteMirror);
         }
-        if newer != Newer::Keep && !is_within && !is_own_state(client, state.as_bytes()).await? {
+        if !options.if_absent && !is_within && !scope.is_own_state(state.as_bytes()) {
             let what = format!(
                 "the backup is of another database, a mirror of {mirrored:?}, so it may lack the other keys of {prefix:?}"
             );
@@ -288,21 +319,13 @@ async fn read(
             *ttl = ttl.map(|ttl| mirror.true_ttl(key, ttl));
         }
     }
-    if let Some(defect) = defect.filter(|_| newer == Newer::Replace) {
+    if let Some(defect) = defect.filter(|_| options.replace) {
         return Err(
             Failure::refused(Refusal::IncompleteBackup, defect.to_string())
                 .with_hint("--replace would delete them; --if-absent writes what the backup has"),
         );
     }
-    Ok(saved)
-}
-
-/// Whether the `state` of a mirror names this database as its target. A backup with that state then has this
-/// database's own keys too.
-async fn is_own_state(client: &Client, state: &[u8]) -> Result<bool, Failure> {
-    let state: serde_json::Value = serde_json::from_slice(state).unwrap_or_default();
-    let own = client.cluster_overview().await?.database;
-    Ok(own.is_some_and(|own| state["target"]["id"] == own))
+    Ok((saved, has_keys))
 }
 
 /// Whether `present` is the time to live `saved`, reduced by at most `age`. The reduction may be smaller, since keys do
@@ -321,20 +344,25 @@ async fn keys_of_sessions(
     prefix: &str,
     ttls: &BTreeMap<Key, Option<Ttl>>,
 ) -> Result<BTreeSet<Key>, Failure> {
-    let (mut keys, mut listing) = (
-        BTreeSet::new(),
-        with_session_ttls(client.list(prefix))
-            .await?
-            .stream_with_ttl(),
-    );
-    while let Some(listed) = listing.try_next().await? {
-        let is_shortened = |own: &Option<Ttl>| {
-            let shown = listed.ttl.map(Duration::from);
-            shown.is_some_and(|shown| own.is_none_or(|own| shown + TTL_ERROR < Duration::from(own)))
-        };
-        if ttls.get(&listed.key).is_some_and(is_shortened) {
-            keys.insert(listed.key);
+    let (mut keys, mut rest) = (BTreeSet::new(), None);
+    if !ttls.is_empty() {
+        rest =
+            Some(patiently(|| with_session_ttls(client.list(prefix).limit(LIST_LIMIT_MAX))).await?);
+    }
+    while let Some(list) = rest {
+        let page = patiently(|| list.page()).await?;
+        for listed in page.keys {
+            let is_shortened = |own: &Option<Ttl>| {
+                let shown = listed.ttl.map(Duration::from);
+                shown.is_some_and(|shown| {
+                    own.is_none_or(|own| shown + TTL_ERROR < Duration::from(own))
+                })
+            };
+            if ttls.get(&listed.key).is_some_and(is_shortened) {
+                keys.insert(listed.key);
+            }
         }
+        rest = page.next.map(|next| list.after(next));
     }
     Ok(keys)
 }
@@ -346,26 +374,29 @@ async fn compare(
     mut saved: Saved,
     age: Duration,
 ) -> Result<Differences, Failure> {
-    let (mut differences, mut retimed) = (Differences::default(), Vec::new());
-    let mut present = client
-        .list(scope.prefix)
-        .limit(RANGE_KEYS_MAX)
-        .stream_values();
-    while let Some(entry) = present.try_next().await? {
-        let version = Some(entry.version);
-        match saved.remove(&entry.key) {
-            Some((value, ttl)) if entry.value() != value.as_bytes() => {
-                differences
-                    .changed
-                    .push((Mutation::put(entry.key, value, ttl), version));
+    let (mut found, mut retimed) = (Differences::default(), Vec::new());
+    let mut rest = Some(client.list(scope.prefix).limit(RANGE_KEYS_MAX));
+    while let Some(list) = rest {
+        let page = patiently(|| list.values()).await?;
+        for entry in page.values.into_iter().filter(|it| scope.contains(&it.key)) {
+            let (key, present, version) = (entry.key.clone(), entry.value(), Some(entry.version));
+            let bytes = memory_bytes(&key, present.len());
+            match saved.remove(&key) {
+                Some((value, ttl)) if present != value.as_bytes() => {
+                    found
+                        .changed
+                        .push((Mutation::put(key, value, ttl), version));
+                    found.freed_bytes += bytes;
+                }
+                Some((_, ttl)) if has_only_aged(ttl, entry.ttl, age) => found.equal += 1,
+                Some((_, ttl)) => retimed.push((key, entry.ttl, ttl, version)),
+                None => {
+                    found.surplus.push((Mutation::Delete { key }, version));
+                    found.freed_bytes += bytes;
+                }
             }
-            Some((_, ttl)) if has_only_aged(ttl, entry.ttl, age) => differences.equal += 1,
-            Some((_, ttl)) => retimed.push((entry.key, entry.ttl, ttl, version)),
-            None if !scope.contains(&entry.key) => {}
-            None => differences
-                .surplus
-                .push((Mutation::Delete { key: entry.key }, version)),
         }
+        rest = page.next.map(|next| list.after(next));
     }
     // A backup stores a session's key with a time to live. In the database that key lives as long as its session, and
     // the repair must not change that.
@@ -373,25 +404,19 @@ async fn compare(
     let own_ttls: BTreeMap<_, _> = with_saved_ttl
         .map(|(key, own, ..)| (key.clone(), *own))
         .collect();
-    let of_sessions = if own_ttls.is_empty() {
-        BTreeSet::new()
-    } else {
-        keys_of_sessions(client, scope.prefix, &own_ttls).await?
-    };
+    let of_sessions = keys_of_sessions(client, scope.prefix, &own_ttls).await?;
     for (key, _, ttl, version) in retimed {
         if of_sessions.contains(&key) {
-            differences.equal += 1;
+            found.equal += 1;
         } else {
-            differences
-                .changed
-                .push((Mutation::SetTtl { key, ttl }, version));
+            found.changed.push((Mutation::SetTtl { key, ttl }, version));
         }
     }
     let missing = saved
         .into_iter()
         .map(|(key, (value, ttl))| (Mutation::put(key, value, ttl), None));
-    differences.missing = missing.collect();
-    Ok(differences)
+    found.missing = missing.collect();
+    Ok(found)
 }
 
 /// Commits `writes`. Removes those whose keys have changed since the comparison, and returns these keys.
@@ -426,11 +451,10 @@ async fn write_part(
         if operations.writes.is_empty() {
             return Ok(());
         }
-        let Err(error) = client
-            .commit_under_new_id(&operations, &Predicates::default())
-            .await
-        else {
-            return Ok(());
+        let predicates = Predicates::default();
+        let error = match patiently(|| client.commit_under_new_id(&operations, &predicates)).await {
+            Err(Error::Database(error)) => error,
+            committed => return Ok(committed.map(drop)?),
         };
         let before = skipped.len();
         skipped.extend(error.failed_checks().iter().map(|it| it.key.clone()));
@@ -441,39 +465,17 @@ async fn write_part(
 }
 
 impl Report {
-    fn say(&self, json: bool) -> Result<(), Failure> {
-        progress::say(&if json {
-            as_json(self)?
-        } else {
-            format!("{self}\n").into_bytes()
-        });
-        Ok(())
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            taken_at,
-            replaced,
-            deleted,
-            unchanged,
-            kept,
-            ..
-        } = self;
+    fn describe(&self) -> String {
         let verb = if self.dry_run {
             "dry run: would restore"
         } else {
             "restored"
         };
-        write!(
-            f,
-            "{verb} the prefix as of {taken_at}: {} created, {replaced} replaced, {deleted} deleted, {unchanged} unchanged",
-            format_key_count(self.created)
-        )?;
-        if *kept > 0 {
-            write!(f, ", {kept} newer ones kept")?;
-        }
-        Ok(())
+        let kept = (self.kept > 0).then(|| format!(", {} newer ones kept", self.kept));
+        let (created, kept) = (format_key_count(self.created), kept.unwrap_or_default());
+        format!(
+            "{verb} the prefix as of {}: {created} created, {} replaced, {} deleted, {} unchanged{kept}",
+            self.taken_at, self.replaced, self.deleted, self.unchanged
+        )
     }
 }

@@ -7,20 +7,20 @@ use std::{
 
 use clap::Args;
 use tokio::task::spawn_blocking;
-use trandb_archive::{Archive, Choice, Origin as _, RestoreRecord, Resume, Time, rehearse_restore};
+use trandb_archive::{
+    Archive, Choice, Keys, Origin as _, RestoreRecord, Resume, State, Time, rehearse_restore,
+};
+use trandb_client::claim::{Claim, ClaimPurpose};
 
 use super::{
-    directory::{self, Wanted},
-    file::BackupFile,
-    origin::{Opened, Origin},
-    repair::{Newer, Repair},
-    state::State,
+    reading::{self, Reading},
+    rehearsal, repair,
+    summary::Notes,
 };
 use crate::{
-    commands::following::future_warning,
     context::Context,
     failure::{Exit, Failure, Refusal},
-    io::{escape, interrupt::Interrupt, progress},
+    io::interrupt::Interrupt,
     options::times::moment,
 };
 
@@ -31,11 +31,11 @@ const UNCLAIMED: &str =
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Restore {
     /// Backup file, `-` for standard input, or a directory with backups of any kind
-    file: PathBuf,
-    /// The moment to restore from a continuous backup, such as 2030-01-31T12:00:00Z, 2030-01-31T13:00:00+01:00 or '5m
-    /// ago' [default: the newest state in the directory]
+    pub(super) file: PathBuf,
+    /// The time to restore, such as 2030-01-31T12:00:00Z, 2030-01-31T13:00:00+01:00 or '5m ago': that moment of a
+    /// continuous backup, or else the last single backup before it [default: the newest state in the directory]
     #[arg(long, value_name = "TIME", value_parser = moment)]
-    at: Option<Time>,
+    pub(super) at: Option<Time>,
     /// If the database's clock was set back, the time of --at may have occurred more than once. Give 1 for its first
     /// occurrence, 2 for the second, and so on
     #[arg(long, value_name = "N", requires = "at")]
@@ -50,165 +50,136 @@ pub(crate) struct Restore {
     /// With --prefix: write only the missing keys, and keep those that have changed or are new. With --resume:
     /// write the missing keys, even those that clients have deleted
     #[arg(long, requires = "in_use")]
-    if_absent: bool,
+    pub(super) if_absent: bool,
     /// With --prefix: also overwrite the keys that have changed, and delete those that are new
     #[arg(long, requires = "prefix", conflicts_with_all = ["if_absent", "resume"])]
-    replace: bool,
+    pub(super) replace: bool,
     /// Show what would be written and deleted, and change nothing
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
 }
 
 pub(crate) async fn restore(context: &Context, options: &Restore) -> Result<(), Failure> {
     let mut interrupt = Interrupt::listen_with_sigterm()?;
-    let mut opened = tokio::select! {
+    let (mut origin, mut notes) = tokio::select! {
         () = interrupt.pressed() => return Err(interrupt.failure()),
         opened = open(context, options) => opened?,
     };
     let done = tokio::select! {
         biased;
         () = interrupt.pressed() => Err(interrupt.failure()),
-        done = run(context, options, &mut opened) => done,
+        done = run(context, options, &mut origin, &mut notes) => done,
     };
-    done.map_err(|failure| match &opened.origin {
-        _ if failure.exit == Exit::Conflict || options.dry_run => failure,
-        // These are found before the first write.
-        origin if failure.refusal().is_some() && origin.can_rewind() => failure,
-        origin => {
-            // A time such as `5m ago` would name another moment.
-            let at = options.at.map(|_| format!(" with --at {}", origin.time()));
-            let what = options.prefix.as_ref().map_or("restore", |_| "repair");
-            let needs_flags = !options.resume && opened.warnings.iter().any(|it| it == UNCLAIMED);
-            let flags = needs_flags.then_some(", and add --resume --if-absent");
-            let (at, flags) = (at.unwrap_or_default(), flags.unwrap_or_default());
-            failure.with_hint(format!(
-                "the {what} is incomplete: repeat the command{at}{flags}"
-            ))
+    done.map_err(|failure| {
+        // The command's own refusals are found before the first write.
+        let is_early =
+            failure.refusal().is_some() && (origin.can_rewind() || options.prefix.is_some());
+        if is_early || failure.exit == Exit::Conflict || options.dry_run {
+            return failure;
         }
+        // A time such as `5m ago` would name another moment.
+        let at = options.at.map(|at| format!(" with --at {at}"));
+        let what = options.prefix.as_ref().map_or("restore", |_| "repair");
+        let needs_flags = !options.resume && notes.warnings.iter().any(|it| it == UNCLAIMED);
+        let flags = needs_flags.then_some(", and add --resume --if-absent");
+        let (at, flags) = (at.unwrap_or_default(), flags.unwrap_or_default());
+        failure.with_hint(format!(
+            "the {what} is incomplete: repeat the command{at}{flags}"
+        ))
     })
 }
 
-async fn run(context: &Context, options: &Restore, opened: &mut Opened) -> Result<(), Failure> {
+async fn run(
+    context: &Context,
+    options: &Restore,
+    origin: &mut Reading,
+    notes: &mut Notes,
+) -> Result<(), Failure> {
     if let Some(prefix) = &options.prefix {
-        let newer = match (options.if_absent, options.replace) {
-            (true, _) => Newer::Keep,
-            (_, true) => Newer::Replace,
-            _ => Newer::Refuse,
-        };
-        let repair = Repair {
-            prefix,
-            newer,
-            is_dry_run: options.dry_run,
-        };
-        return repair.run(context, opened).await;
+        return repair::repair(context, options, prefix, origin, notes).await;
     }
-    let (target, origin) = (&context.client, &mut opened.origin);
+    let target = &context.client;
     let resume = match (options.resume, options.if_absent) {
         (false, _) => Resume::No,
         (true, false) => Resume::Verify,
         (true, true) => Resume::IfAbsent,
     };
-    let warn = || {
-        if !context.json {
-            progress::say(format!("warning: {UNCLAIMED}\n").as_bytes());
-        }
-        opened.warnings.push(UNCLAIMED.to_owned());
-    };
+    let warn = || notes.warn(UNCLAIMED.to_owned());
     let restored = if options.dry_run {
         rehearse_restore(target, origin, resume).await.map(Some)
     } else {
         let restored = trandb_archive::restore(target, origin, resume, warn);
         Box::pin(restored).await.map(|()| None)
     };
-    let mut summary = origin.summary();
-    (summary.from, summary.warnings) = (opened.from.clone(), opened.warnings.clone());
-    match restored? {
-        Some(present) => summary.say_dry_run(present, context.json),
-        None => summary.say("restored", context.json),
-    }
-}
-
-/// Returns a warning if a repair uses the archive of another database. This is not an error, because a restored
-/// database has a new id.
-async fn other_database_warning(
-    context: &Context,
-    options: &Restore,
-    origin: &Origin,
-) -> Result<Option<String>, Failure> {
-    let Some(moment) = origin.place().filter(|_| options.prefix.is_some()) else {
-        return Ok(None);
+    let summary = origin.summary();
+    let Some(present) = restored? else {
+        return summary.say("restored", notes);
     };
-    let archived = Archive::new(&options.file).database_of(&moment)?;
-    let present = context.client.cluster_overview().await?.database;
-    let ids = archived
-        .zip(present)
-        .filter(|(archived, present)| archived != present);
-    Ok(ids.map(|(archived, present)| {
-        format!("the archive is of the database {archived}, and this one is {present}")
-    }))
+    let (keys, bytes) = (summary.contents.keys, summary.contents.memory_bytes);
+    let is_foreign = |it: &Claim| it.purpose != ClaimPurpose::Restore || !it.prefix.is_empty();
+    rehearsal::check(target, is_foreign, bytes / keys.max(1) * (keys - present)).await?;
+    summary.say_dry_run(present, notes)
 }
 
-/// Opens the origin. Prints the choice and the warnings, unless the output is JSON.
-async fn open(context: &Context, options: &Restore) -> Result<Opened, Failure> {
-    let (path, wanted) = (options.file.clone(), wanted(context, options).await?);
+/// Opens the origin, and prints the choice and its warnings.
+async fn open(context: &Context, options: &Restore) -> Result<(Reading, Notes), Failure> {
+    let (path, (choice, begun)) = (options.file.clone(), wanted(context, options).await?);
     let opened = spawn_blocking(move || {
-        let mut warnings = Vec::new();
-        let opened = open_path(&path, wanted, &mut warnings);
-        (opened, warnings)
+        let mut remarks = Vec::new();
+        (open_path(&path, choice, begun, &mut remarks), remarks)
     });
-    let (opened, mut warnings) = opened.await.map_err(|error| Failure::internal(&error))?;
-    let (origin, state) =
-        opened.map_err(|failure| warnings.iter().fold(failure, Failure::with_hint))?;
-    warnings.extend(future_warning(origin.time()));
-    warnings.extend(other_database_warning(context, options, &origin).await?);
-    let choice = state.iter().map(|state| format!("reading {state}"));
-    let lines = choice.chain(warnings.iter().map(|it| format!("warning: {it}")));
-    for line in lines.filter(|_| !context.json) {
-        progress::say(format!("{}\n", escape::message(&line)).as_bytes());
+    let (opened, remarks) = opened.await.map_err(|error| Failure::internal(&error))?;
+    let (state, keys) =
+        opened.map_err(|failure| remarks.iter().fold(failure, Failure::with_hint))?;
+    let mut notes = Notes::new(context.json, state.as_ref());
+    if let Some(state) = state {
+        notes.tell(&format!("reading {state}"));
     }
-    Ok(Opened {
-        origin,
-        from: state.map(|state| state.path.display().to_string()),
-        warnings,
-    })
+    for warning in remarks {
+        notes.warn(warning);
+    }
+    Ok((Reading::new(keys), notes))
 }
 
-/// Blocks for the disk.
+/// Returns the state if it was chosen in a directory, and its keys. Blocks for the disk.
 fn open_path(
     path: &Path,
-    wanted: Wanted,
-    warnings: &mut Vec<String>,
-) -> Result<(Origin, Option<State>), Failure> {
+    choice: Choice,
+    begun: Option<Time>,
+    remarks: &mut Vec<String>,
+) -> Result<(Option<State>, Keys), Failure> {
     if path.is_dir() {
-        return directory::choose(path, wanted, warnings).map(|(it, state)| (it, Some(state)));
+        let (state, keys) = Archive::new(path).choose(choice, begun, remarks)?;
+        return Ok((Some(state), keys));
     }
-    let file = BackupFile::open(path)?;
-    if let Wanted::Moment(_) = wanted {
+    let keys = reading::open_file(path)?;
+    if choice != Choice::Last {
         let failure = Failure::refused(Refusal::WrongFlag, "a single backup has one moment only");
-        return Err(failure.with_hint("--at needs the directory of `trandb backup --follow`"));
-    }
-    if Archive::is_base(path) {
+        return Err(failure.with_hint("--at needs a directory with backups"));
+    } else if Archive::is_base(path) {
         let warning = "this file lacks the changes that lie beside it: name its directory instead";
-        warnings.push(warning.to_owned());
+        remarks.push(warning.to_owned());
     }
-    Ok((file.into(), None))
+    Ok((None, keys))
 }
 
-/// An interrupted restore goes on with its state, although the directory may have newer ones by now.
-async fn wanted(context: &Context, options: &Restore) -> Result<Wanted, Failure> {
-    let named = options.at.map(|at| Choice::At(at, options.occurrence));
-    let named = named.map_or(Wanted::Newest, Wanted::Moment);
+/// Returns the arguments of [`Archive::choose`]. An interrupted restore goes on with its state, although the directory
+/// may have newer ones by now.
+async fn wanted(context: &Context, options: &Restore) -> Result<(Choice, Option<Time>), Failure> {
+    let named = options
+        .at
+        .map_or(Choice::Last, |at| Choice::At(at, options.occurrence));
     if options.prefix.is_some() || options.occurrence.is_some() || !options.file.is_dir() {
-        return Ok(named);
+        return Ok((named, None));
     }
-    let Some((record, _)) = RestoreRecord::read(&context.client).await? else {
-        return Ok(named);
-    };
-    Ok(match (record.moment, options.at) {
-        (None, None) => Wanted::File(record.time),
-        (Some(place), at) if at.is_none_or(|at| at == place.time()) => {
-            Wanted::Moment(Choice::Again(place))
-        }
-        _ => named,
-    })
+    let record = RestoreRecord::read(&context.client).await?;
+    Ok(
+        match (record.map(|(it, _)| (it.moment, it.time)), options.at) {
+            (Some((None, time)), None) => (named, Some(time)),
+            (Some((Some(place), _)), at) if at.is_none_or(|at| at == place.time()) => {
+                (Choice::Again(place), None)
+            }
+            _ => (named, None),
+        },
+    )
 }

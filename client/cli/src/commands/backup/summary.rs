@@ -1,37 +1,92 @@
 //! The last line of a command that has read a whole backup.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use serde::Serialize;
-use trandb_archive::{MirrorState, STATE_KEY, Time};
-use trandb_backup::{Block, RESTORE_KEY};
+use trandb_archive::{State, Time};
+use trandb_backup::{Block, Contents};
 
 use crate::{
     commands::following::future_warning,
     failure::Failure,
     io::{
+        escape,
         print::as_json,
         progress::{self, KeyProgress, Totals},
     },
 };
 
-/// The last millisecond of the year 9999, where RFC 3339 ends.
-const TIME_MS_MAX: u64 = 253_402_300_799_999;
+/// The facts that the last line of a command repeats as JSON.
+#[derive(Serialize)]
+pub(super) struct Notes {
+    #[serde(skip)]
+    json: bool,
+    /// The file or archive that was chosen in a directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) from: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Line<'a, T> {
+    #[serde(flatten)]
+    report: &'a T,
+    #[serde(flatten)]
+    notes: &'a Notes,
+}
+
+impl Notes {
+    pub(super) fn new(json: bool, state: Option<&State>) -> Self {
+        Self {
+            json,
+            from: state.map(|state| state.path.display().to_string()),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Prints a line, unless the output is JSON.
+    pub(super) fn tell(&self, text: &str) {
+        if !self.json {
+            progress::say(format!("{}\n", escape::message(text)).as_bytes());
+        }
+    }
+
+    pub(super) fn warn(&mut self, warning: String) {
+        self.tell(&format!("warning: {warning}"));
+        self.warnings.push(warning);
+    }
+
+    /// Prints the last line about the data of `time`: the `text`, or the `report` as JSON.
+    pub(super) fn finish(
+        &mut self,
+        time: Time,
+        text: &str,
+        report: &impl Serialize,
+    ) -> Result<(), Failure> {
+        if let Some(warning) = future_warning(time) {
+            self.warn(warning);
+        }
+        self.tell(text);
+        if self.json {
+            progress::say(&as_json(&Line {
+                report,
+                notes: self,
+            })?);
+        }
+        Ok(())
+    }
+}
 
 #[derive(Serialize)]
 pub(super) struct Summary {
     keys: u64,
+    /// The time of the data.
     #[serde(skip)]
-    time: Time,
+    pub(super) time: Time,
     #[serde(skip)]
     pub(super) contents: Contents,
     pub(super) taken_at: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) from: Option<String>,
     #[serde(flatten)]
     dry_run: Option<DryRun>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) warnings: Vec<String>,
     #[serde(flatten)]
     totals: Totals,
 }
@@ -43,60 +98,49 @@ struct DryRun {
     present: u64,
 }
 
-/// The facts about a database that are derived from the keys of its backup.
-#[derive(Default, Clone, Copy)]
-pub(super) struct Contents {
-    /// Whether the database had any keys besides the bookkeeping keys of restores and mirrors.
-    has_data: bool,
-    /// Whether a restore or a mirror had written only a part of the keys.
-    lacks_keys: bool,
+/// The counts of the keys that were read, with their progress bar.
+pub(super) struct Tally {
+    progress: KeyProgress,
+    contents: Contents,
 }
 
-impl Contents {
+impl Tally {
+    /// `value_bytes` is the size of all values, if it is known.
+    pub(super) fn new(value_bytes: Option<u64>) -> Self {
+        let (progress, contents) = (KeyProgress::new(value_bytes, false), Contents::default());
+        Self { progress, contents }
+    }
+
     pub(super) fn add(&mut self, block: &Block) {
-        for (key, value, _) in block {
-            match key.as_str() {
-                STATE_KEY => {
-                    self.lacks_keys |= MirrorState::parse(value.as_bytes())
-                        .is_some_and(|state| !state.is_consistent());
-                }
-                RESTORE_KEY => self.lacks_keys = true,
-                _ => self.has_data = true,
-            }
+        self.contents.add(block);
+        for (_, value, _) in block {
+            self.progress.count_key(value.len() as u64);
+            self.progress.advance_bar(value.len() as u64);
         }
     }
-}
 
-pub(super) fn count_block(progress: &mut KeyProgress, block: &Block) {
-    for (_, value, _) in block {
-        progress.count_key(value.len() as u64);
+    /// Removes the progress bar.
+    pub(super) fn summary(&self, taken_at: Time) -> Summary {
+        self.progress.clear();
+        Summary::new(self.contents, taken_at, self.progress.totals())
     }
 }
 
 impl Summary {
-    /// Removes the progress bar, and takes over its counts.
-    pub(super) fn new(progress: &KeyProgress, taken_at_ms: u64) -> Self {
-        progress.clear();
-        let time = UNIX_EPOCH + Duration::from_millis(taken_at_ms.min(TIME_MS_MAX));
+    pub(super) fn new(contents: Contents, taken_at: Time, totals: Totals) -> Self {
+        let time = Time(contents.time_ms(taken_at.0));
         Self {
-            keys: progress.keys(),
-            time: Time(taken_at_ms),
-            taken_at: humantime::format_rfc3339_seconds(time).to_string(),
-            contents: Contents::default(),
-            from: None,
+            keys: contents.keys,
+            time,
+            contents,
+            taken_at: humantime::format_rfc3339_seconds(time.into()).to_string(),
             dry_run: None,
-            warnings: Vec::new(),
-            totals: progress.totals(),
+            totals,
         }
     }
 
-    /// Whether the backup has keys, and was not taken during an unfinished restore or mirror copy.
-    pub(super) fn is_worth_keeping(&self) -> bool {
-        self.contents.has_data && !self.contents.lacks_keys
-    }
-
     /// Reports a restore that has written nothing. The database has `present` keys of the backup.
-    pub(super) fn say_dry_run(mut self, present: u64, json: bool) -> Result<(), Failure> {
+    pub(super) fn say_dry_run(mut self, present: u64, notes: &mut Notes) -> Result<(), Failure> {
         self.dry_run = Some(DryRun {
             dry_run: true,
             present,
@@ -108,36 +152,15 @@ impl Summary {
                 progress::format_key_count(self.keys - present)
             ),
         };
-        self.say(&verb, json)
+        self.say(&verb, notes)
     }
 
-    pub(super) fn say(mut self, verb: &str, json: bool) -> Result<(), Failure> {
-        // The time of a file is known only now. A restore from an archive has warned at its beginning.
-        let time = self.time.to_string();
-        let has_warned = self.warnings.iter().any(|it| it.starts_with(&time));
-        let of_time = future_warning(self.time).filter(|_| !has_warned);
-        let of_keys = self.contents.lacks_keys.then(|| {
-            "the backup lacks keys: its database was being restored, or was a mirror with an incomplete copy".to_owned()
-        });
-        for warning in of_time.into_iter().chain(of_keys) {
-            if !json {
-                progress::say(format!("warning: {warning}\n").as_bytes());
-            }
-            self.warnings.push(warning);
+    pub(super) fn say(&self, verb: &str, notes: &mut Notes) -> Result<(), Failure> {
+        if self.contents.unfinished.is_some() {
+            notes.warn("the backup lacks keys: its database was being restored, or was an incomplete mirror".to_owned());
         }
-        let Self {
-            keys,
-            taken_at,
-            totals,
-            ..
-        } = &self;
-        let keys = progress::format_key_count(*keys);
-        let line = if json {
-            as_json(&self)?
-        } else {
-            format!("{verb} {keys} as of {taken_at}: {totals}\n").into_bytes()
-        };
-        progress::say(&line);
-        Ok(())
+        let keys = progress::format_key_count(self.keys);
+        let text = format!("{verb} {keys} as of {}: {}", self.taken_at, self.totals);
+        notes.finish(self.time, &text, self)
     }
 }

@@ -44,23 +44,14 @@ pub(super) fn pack(survey: &Survey, report: &Report) -> io::Result<Vec<u8>> {
     for (number, node) in (1..).zip(&survey.nodes) {
         // The name comes from a server, and must not become a path.
         let name = node.name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-        let folder = format!("{number}-{name:.64}");
-        add(
-            &format!("{folder}/cluster.json"),
-            &to_vec_pretty(&node.cluster)?,
-        )?;
-        add(&format!("{folder}/metrics.txt"), node.metrics.0.as_bytes())?;
-        if let Some(slow) = &node.slow {
-            add(
-                &format!("{folder}/slow.json"),
-                &to_vec_pretty(&without_keys(slow.clone()))?,
-            )?;
+        let path = |file| format!("{number}-{name:.64}/{file}");
+        add(&path("cluster.json"), &to_vec_pretty(&node.cluster)?)?;
+        add(&path("metrics.txt"), node.metrics.0.as_bytes())?;
+        if let Some(slow) = node.slow.clone().map(without_keys) {
+            add(&path("slow.json"), &to_vec_pretty(&slow)?)?;
         }
         if let Ok(diagnostics) = &node.diagnostics {
-            add(
-                &format!("{folder}/diagnostics.json"),
-                &to_vec_pretty(diagnostics)?,
-            )?;
+            add(&path("diagnostics.json"), &to_vec_pretty(diagnostics)?)?;
         }
     }
     archive.into_inner()?.finish()

@@ -53,7 +53,7 @@ pub(super) struct Finding {
     detail: String,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Report {
     /// The nodes that have responded.
     examined: Vec<String>,
@@ -75,11 +75,7 @@ impl Report {
     pub(super) fn new(examined: Vec<String>) -> Self {
         Self {
             examined,
-            partitions: Vec::new(),
-            claims: Vec::new(),
-            last_backup: None,
-            unchecked: Vec::new(),
-            findings: Vec::new(),
+            ..Self::default()
         }
     }
 

@@ -391,7 +391,10 @@ fn memory_shortage(metrics: &Metrics) -> Option<String> {
     let get = |name| metrics.get(name).unwrap_or_default();
     let Some(ceiling) = metrics.get("memory_ceiling_bytes") else {
         // An earlier release has no ceiling.
-        let (resident, limit) = (metrics.resident_bytes()?, get("stored_max_bytes"));
+        let (resident, limit) = (
+            metrics.of_process("resident_memory_bytes")?,
+            get("stored_max_bytes"),
+        );
         let is_high = resident > limit.saturating_add(limit / 2 + (256 << 20));
         let (resident, limit) = (HumanBytes(resident), HumanBytes(limit));
         return is_high
@@ -420,52 +423,32 @@ fn memory_shortage(metrics: &Metrics) -> Option<String> {
     ))
 }
 
+/// The budgets of memory: the check, the beginning of its sentence, and the beginning of the two metrics.
+const BUDGETS: [(Check, &str, &str); 4] = [
+    (MEMORY_FULL, "the data takes", "stored"),
+    (OUTCOMES_FULL, "outcomes take", "outcomes"),
+    (OLD_VALUES_FULL, "old values take", "old_values"),
+    (IN_FLIGHT_FULL, "bodies in flight take", "in_flight"),
+];
+
 fn capacity(node: &Node, report: &mut Report) {
     let get = |name| node.metrics.get(name).unwrap_or_default();
     let is_full = |used: u64, limit: u64| {
         u128::from(used) * 100 > u128::from(limit) * u128::from(FULL_PERCENT)
     };
-    let (used, limit) = (get("stored_bytes"), get("stored_max_bytes"));
-    if is_full(used, limit) {
-        let detail = format!(
-            "the data takes {} of {}",
-            HumanBytes(used),
-            HumanBytes(limit)
+    for (check, subject, budget) in BUDGETS {
+        let bytes = |name: String| node.metrics.get(&name).unwrap_or_default();
+        let (used, limit) = (
+            bytes(format!("{budget}_bytes")),
+            bytes(format!("{budget}_max_bytes")),
         );
-        report.add_at(&node.name, MEMORY_FULL, detail);
+        if is_full(used, limit) {
+            let detail = format!("{subject} {} of {}", HumanBytes(used), HumanBytes(limit));
+            report.add_at(&node.name, check, detail);
+        }
     }
     if let Some(detail) = memory_shortage(&node.metrics) {
         report.add_at(&node.name, RESIDENT_HIGH, detail);
-    }
-    for (check, what, used, limit) in [
-        (
-            OUTCOMES_FULL,
-            "outcomes",
-            "outcomes_bytes",
-            "outcomes_max_bytes",
-        ),
-        (
-            OLD_VALUES_FULL,
-            "old values",
-            "old_values_bytes",
-            "old_values_max_bytes",
-        ),
-        (
-            IN_FLIGHT_FULL,
-            "bodies in flight",
-            "in_flight_bytes",
-            "in_flight_max_bytes",
-        ),
-    ] {
-        let (used, limit) = (get(used), get(limit));
-        if is_full(used, limit) {
-            let detail = format!(
-                "{what} take {} of their budget of {}",
-                HumanBytes(used),
-                HumanBytes(limit)
-            );
-            report.add_at(&node.name, check, detail);
-        }
     }
     let counts = node.metrics.samples("shard_open_snapshots");
     let open = counts.map(|(_, count)| count).max().unwrap_or_default();

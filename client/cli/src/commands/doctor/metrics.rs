@@ -2,13 +2,21 @@
 
 /// Metrics in the Prometheus text format, as a TranDB server writes them.
 #[derive(Debug)]
-pub(super) struct Metrics(pub(super) String);
+pub(crate) struct Metrics(pub(crate) String);
 
 impl Metrics {
     /// Returns the samples of `trandb_{name}`: the value of the first label, and the number rounded down.
     pub(super) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+        self.samples_of("trandb_", name)
+    }
+
+    fn samples_of<'a>(
+        &'a self,
+        family: &'a str,
+        name: &'a str,
+    ) -> impl Iterator<Item = (&'a str, u64)> {
         self.0.lines().filter_map(move |line| {
-            let rest = line.strip_prefix("trandb_")?.strip_prefix(name)?;
+            let rest = line.strip_prefix(family)?.strip_prefix(name)?;
             let (labels, number) = rest.rsplit_once(' ')?;
             let label = match labels {
                 "" => "",
@@ -24,17 +32,13 @@ impl Metrics {
         })
     }
 
-    pub(super) fn resident_bytes(&self) -> Option<u64> {
-        let mut lines = self.0.lines();
-        lines.find_map(|line| {
-            line.strip_prefix("process_resident_memory_bytes ")?
-                .parse()
-                .ok()
-        })
+    /// Returns the number of `process_{name}`.
+    pub(super) fn of_process(&self, name: &str) -> Option<u64> {
+        Some(self.samples_of("process_", name).next()?.1)
     }
 
     /// Returns the number of a metric without labels.
-    pub(super) fn get(&self, name: &str) -> Option<u64> {
+    pub(crate) fn get(&self, name: &str) -> Option<u64> {
         self.samples(name).next().map(|(_, number)| number)
     }
 }

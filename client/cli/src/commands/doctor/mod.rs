@@ -19,6 +19,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+pub(crate) use self::metrics::Metrics;
 use self::{
     finding::{Report, Severity},
     survey::Survey,

@@ -1,12 +1,10 @@
 //! Collects the state of all nodes.
 
-use std::{
-    ops::RangeInclusive,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::ops::RangeInclusive;
 
 use futures_util::future::join_all;
-use trandb_backup::RESTORE_KEY;
+use trandb_archive::{Time, read_marks};
+use trandb_backup::Contents;
 use trandb_client::{
     Client, Endpoint, RetryPolicy,
     claim::Claim,
@@ -42,8 +40,8 @@ pub(super) struct Survey {
     pub(super) unreached: Vec<(MemberStatus, String)>,
     /// Fails while a shard is down, and for a token without a right to any key.
     pub(super) claims: Result<Vec<Claim>, String>,
-    /// Whether the record of an unfinished restore exists. Fails if the token may not read it.
-    pub(super) has_restore_key: Result<bool, String>,
+    /// The facts that the keys of a restore and of a mirror tell. Fails if the token may not read them.
+    pub(super) marks: Result<Contents, String>,
     /// The patterns for which no key was found. Fails while a shard is down, and without an admin token.
     pub(super) unmatched_patterns: Result<Vec<(String, Search)>, String>,
 }
@@ -104,10 +102,10 @@ impl Survey {
             .map(|member| ask_member(global, credentials, endpoint, member));
         // A shard that is down should not delay the report.
         let client = build_client(global, credentials, endpoint, 0)?;
-        let (responses, claims, restore_record, unmatched_patterns) = tokio::join!(
+        let (responses, claims, marks, unmatched_patterns) = tokio::join!(
             join_all(requests),
             claim::list_for_report(&client),
-            client.get(RESTORE_KEY),
+            read_marks(&client),
             search_patterns(&client, &nodes),
         );
         let mut unreached = Vec::new();
@@ -119,14 +117,12 @@ impl Survey {
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Self {
-            time_ms: wall_clock(),
+            time_ms: Time::now().0,
             cluster,
             nodes,
             unreached,
             claims: claims.map_err(|failure| failure.summary()),
-            has_restore_key: restore_record
-                .map(|record| record.is_some())
-                .map_err(|error| error.to_string()),
+            marks: marks.map_err(|error| error.to_string()),
             unmatched_patterns,
         })
     }
@@ -198,7 +194,7 @@ impl Node {
         let cluster = overview.report.status;
         let ready = client.is_ready().await?;
         let metrics = Metrics(client.metrics().await?);
-        let before = wall_clock();
+        let before = Time::now().0;
         let diagnostics = client.diagnostics().await;
         let mut members = cluster.members.iter();
         let member = members.find(|member| Some(member.node) == cluster.node);
@@ -212,7 +208,7 @@ impl Node {
             shard_bytes: overview.shard_bytes,
             metrics,
             diagnostics: diagnostics.map_err(|error| error.to_string()),
-            asked_ms: before..=wall_clock(),
+            asked_ms: before..=Time::now().0,
             slow: client.slow_requests().await.ok(),
         })
     }
@@ -220,15 +216,4 @@ impl Node {
     fn is_same_as(&self, other: &Self) -> bool {
         self.name == other.name && self.cluster.cluster == other.cluster.cluster
     }
-}
-
-/// Returns the time in milliseconds since 1970.
-fn wall_clock() -> u64 {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "it is compared with the clocks of the nodes"
-    )]
-    let now = SystemTime::now();
-    let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,9 @@
 //! Each check against a healthy cluster with one change.
 
 use serde_json::{from_value, json};
+use trandb_backup::{Contents, MIRROR_KEY, NO_NEW_STATE, RESTORE_KEY};
 use trandb_client::{
+    Key, Value,
     claim::{Claim, ClaimPurpose},
     cluster::{ClusterStatus, MemberState, NodeProblem, ReplicaRole},
     diagnostics::{Diagnostics, InDoubtTransaction, LogLine},
@@ -72,7 +74,7 @@ fn healthy() -> Survey {
         nodes: (1..=3).map(node).collect(),
         unreached: Vec::new(),
         claims: Ok(Vec::new()),
-        has_restore_key: Ok(false),
+        marks: Ok(Contents::default()),
         unmatched_patterns: Ok(Vec::new()),
     }
 }
@@ -476,24 +478,35 @@ fn shard_far_above_the_others_is_reported() {
     }
 }
 
+fn marks(key: &str, value: &str) -> Contents {
+    let (key, value) = (
+        Key::new(key).expect("legal"),
+        Value::try_from(value).expect("small"),
+    );
+    let mut marks = Contents::default();
+    marks.add(&vec![(key, value, None)]);
+    marks
+}
+
 #[test]
-fn unfinished_restore_is_reported_once_with_its_way_out() {
+fn unfinished_restore_is_reported_once_with_its_mark() {
     use ClaimPurpose::{Mirror, Restore};
-    for (held, has_key, remedy) in [
-        (Some(("a/", Restore)), false, "`trandb claim end ID`"),
-        (Some(("", Restore)), true, "`trandb claim end ID`"),
-        (None, true, "`trandb delete trandb/restore`"),
-        (Some(("a/", Mirror)), true, "`trandb delete trandb/restore`"),
-        (Some(("", Mirror)), true, "from its source"),
+    for (held, key, mark) in [
+        (Some(("a/", Restore)), "other", "the claim 00000000000000ab"),
+        (
+            Some(("", Restore)),
+            RESTORE_KEY,
+            "the claim 00000000000000ab",
+        ),
+        (None, RESTORE_KEY, "the key trandb/restore"),
+        (Some(("a/", Mirror)), RESTORE_KEY, "the key trandb/restore"),
     ] {
         finds("restore_unfinished", |survey| {
             let claims = held.map(|(prefix, purpose)| claim(prefix, purpose));
             survey.claims = Ok(claims.into_iter().collect());
-            survey.has_restore_key = Ok(has_key);
+            survey.marks = Ok(marks(key, "{}"));
             let text = examine(survey).to_string();
-            assert!(text.starts_with("PROBLEM"), "{text}");
-            assert!(text.contains("write no regular backups"), "{text}");
-            assert!(text.contains(remedy), "{text}");
+            assert!(text.starts_with(&format!("PROBLEM  {mark}")), "{text}");
         });
     }
 }
@@ -512,12 +525,12 @@ fn mirror_is_shown_as_text_and_is_no_finding() {
 fn unreadable_claims_are_named_and_hide_no_restore_key() {
     finds("restore_unfinished", |survey| {
         survey.claims = Err("a shard is down".into());
-        survey.has_restore_key = Ok(true);
+        survey.marks = Ok(marks(RESTORE_KEY, "{}"));
         let text = examine(survey).to_string();
         assert!(text.contains("not checked: the claims: a shard is down"));
     });
     finds("", |survey| {
-        survey.has_restore_key = Err("forbidden".into());
+        survey.marks = Err("forbidden".into());
         let text = examine(survey).to_string();
         assert!(text.contains("not checked: the key trandb/restore: forbidden"));
     });
@@ -530,30 +543,48 @@ fn add_backup(survey: &mut Survey, metric: &str, age: i64) {
     survey.nodes[2].metrics.0.insert_str(0, &sample);
 }
 
+/// The facts are ages in seconds: of a backup, of the node's start, and of a failure in its log.
 #[test]
 fn keys_without_a_recent_backup_are_reported() {
-    for (keys, interval, backups, expected) in [
+    const OVERDUE: &str = "backup_overdue";
+    for (keys, interval, facts, expected) in [
         (0, 0, &[][..], ""),
-        (1, 0, &[], "no_backup"),
-        (1, 3600, &[], "no_backup"),
+        (1, 0, &[("start", 7801)], "no_backup"),
+        (1, 3600, &[("start", 7800)], "no_backup"),
+        (1, 3600, &[("start", 7801)], OVERDUE),
+        (1, 3600, &[("start", 2), ("failure", 1)], OVERDUE),
         (1, 3600, &[("last_success", 7800)], ""),
-        (1, 3600, &[("last_success", 7801)], "backup_overdue"),
+        (1, 3600, &[("last_success", 7801)], OVERDUE),
         (0, 3600, &[("last_success", 7801)], ""),
-        (1, 3600, &[("last_success", 7801), ("followed", 1)], ""),
+        (1, 3600, &[("last_success", 3600), ("failure", 1)], ""),
+        (1, 3600, &[("last_success", 3601), ("failure", 1)], OVERDUE),
+        (1, 3600, &[("last_success", 3601), ("failure", 3602)], ""),
+        (1, 3600, &[("last_success", 7801), ("followed", 1)], OVERDUE),
         (1, 3600, &[("followed", -60)], ""),
         (1, 3600, &[("followed", -61)], "no_backup"),
     ] {
         finds(expected, |survey| {
-            // The first node has the keys, and no --backup-dir.
+            // The last node has the --backup-dir, and the first has the keys.
             survey.nodes[0].metrics.0 = format!(
                 "{METRICS}trandb_shard_keys{{shard=\"0\"}} {keys}\ntrandb_backup_interval_seconds 0\n\
                  trandb_backup_last_success_timestamp_seconds 0\n"
             );
             survey.nodes[2].metrics.0 =
                 format!("{METRICS}trandb_backup_interval_seconds {interval}\n");
-            for (metric, age) in backups {
-                add_backup(survey, metric, *age);
+            for (fact, age) in facts {
+                let time = (NOW_MS / 1000).saturating_add_signed(-age);
+                let line = json!({ "time_ms": time * 1000, "level": "WARN", "text": format!("{NO_NEW_STATE}: why") });
+                let start = format!("process_start_time_seconds {time}.5\n");
+                match *fact {
+                    "start" => survey.nodes[2].metrics.0.push_str(&start),
+                    "failure" => first(survey).log.push(from_value(line).expect("a line")),
+                    metric => add_backup(survey, metric, *age),
+                }
             }
+            let has_cause = expected == OVERDUE && facts.contains(&("failure", 1));
+            let text = examine(survey).to_string();
+            assert_eq!(text.starts_with("PROBLEM"), expected == OVERDUE, "{text}");
+            assert_eq!(text.contains(": why"), has_cause, "{text}");
         });
     }
 }
@@ -571,6 +602,9 @@ fn latest_backup_of_either_kind_is_shown() {
         json!(examine(&survey))["last_backup"],
         json!({ "time": "2027-01-15T07:59:58.000Z", "age_seconds": 2, "kind": "continuous", "node": "n3" })
     );
+    let mirror = json!({ "key_prefix": "", "cursor": "any", "time": NOW_MS - 9_000 });
+    survey.marks = Ok(marks(MIRROR_KEY, &mirror.to_string()));
+    assert_eq!(json!(examine(&survey))["last_backup"]["age_seconds"], 9);
 }
 
 #[test]
