@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read as _, Seek as _},
+    io::{Read as _, Seek as _},
     path::{Path, PathBuf},
 };
 
@@ -55,16 +55,11 @@ impl BaseReader {
 
     /// Opens the base at `path`, which must be that of `time`. No follower deletes its chain while it is open.
     pub(super) fn open(path: PathBuf, time: Time) -> Result<Self, Error> {
-        let opened = File::open(&path).and_then(|file| {
-            // A failure is ignored: on a file system without locks no follower writes.
-            let _ = file.lock_shared();
-            check_name(&file, &path).map(|()| file)
-        });
-        match opened {
-            Ok(file) => Ok(Self::new(file, path, Some(time), true)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::Missing(path)),
-            Err(error) => Err(Error::at(path)(error)),
-        }
+        let file = File::open(&path).map_err(Error::at_chain_file(&path))?;
+        // A failure is ignored: on a file system without locks no follower writes.
+        let _ = file.lock_shared();
+        check_name(&file, &path).map_err(Error::at_chain_file(&path))?;
+        Ok(Self::new(file, path, Some(time), true))
     }
 
     /// Reads the whole backup, and returns to its first block.

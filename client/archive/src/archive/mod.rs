@@ -1,6 +1,6 @@
 //! An archive: a directory of chains and single backups. All functions block for the disk.
 
-mod base;
+pub(crate) mod base;
 pub(crate) mod chain;
 mod choice;
 pub(crate) mod manifest;
@@ -201,12 +201,6 @@ impl Archive {
         Ok(chains)
     }
 
-    /// Returns the chains to read. Fails with [`Error::Empty`] if there are none.
-    fn some_chains(&self) -> Result<Vec<ListedChain>, Error> {
-        let chains = Some(self.readable_chains()?).filter(|chains| !chains.is_empty());
-        chains.ok_or_else(|| Error::Empty(self.path.clone()))
-    }
-
     /// Whether `file` is the base of a chain, so that it lacks the changes beside it.
     pub fn is_base(file: &Path) -> bool {
         let file = fs::canonicalize(file).unwrap_or_default();
@@ -242,30 +236,25 @@ impl Archive {
         if chains.is_empty() && files.found.is_empty() && files.unread.is_empty() {
             return Err(Error::Empty(self.path.clone()));
         }
-        let mut timeline = Timeline::read(&chains, self.now(), true);
+        let timeline = Timeline::read(&chains, self.now(), true);
+        let periods = timeline.periods();
         // An older chain whose base was deleted is like a chain that was deleted: it leaves a gap.
-        let is_deleted =
-            |index: usize| index + 1 < chains.len() && !chains[index].chain.base().exists();
-        timeline.defects.retain(|(index, _)| !is_deleted(*index));
-        let of_files = files.unread.into_iter().map(|(_, defect)| defect);
+        let counts =
+            |index: usize| index + 1 == chains.len() || chains[index].chain.base().exists();
+        let of_chains = timeline.defects.into_iter().filter(|(it, _)| counts(*it));
+        let mut defects: Vec<_> = of_chains.map(|(_, defect)| defect).collect();
+        defects.extend(files.unread.into_iter().map(|(_, defect)| defect));
         Ok(Verified {
-            periods: timeline.periods(),
+            periods,
             backups: files.found,
-            defects: timeline
-                .defects
-                .into_iter()
-                .map(|(_, it)| it)
-                .chain(of_files)
-                .collect(),
+            defects,
         })
     }
 
     /// Returns the id of the database that `moment` was copied from, if the chain's manifest records it.
     pub fn database_of(&self, moment: &MomentPlace) -> Result<Option<String>, Error> {
-        let chain = self
-            .some_chains()?
-            .into_iter()
-            .find(|listed| listed.chain.begin == moment.chain);
+        let mut chains = self.readable_chains()?.into_iter();
+        let chain = chains.find(|listed| listed.chain.begin == moment.chain);
         Ok(chain.and_then(|listed| listed.manifest.database.id))
     }
 
@@ -276,7 +265,10 @@ impl Archive {
 
     /// Returns the keys of a moment. All files that it needs are intact.
     pub fn find(&self, choice: Choice) -> Result<Moment, Error> {
-        let chains = self.some_chains()?;
+        let chains = self.readable_chains()?;
+        if chains.is_empty() {
+            return Err(Error::Empty(self.path.clone()));
+        }
         if let Choice::Again(place) = choice
             && let Some(listed) = chains.iter().find(|it| it.chain.begin == place.chain)
             && let Ok(moment) = Moment::read(&listed.chain, place, self.now())
@@ -359,19 +351,13 @@ fn period_of(
         .collect();
     let chosen = match (occurrence, &found[..]) {
         (_, []) => {
-            return Err(Error::NotCovered {
-                at,
-                before: periods
-                    .iter()
-                    .map(|period| period.last)
-                    .filter(|last| *last < at)
-                    .max(),
-                after: periods
-                    .iter()
-                    .map(|period| period.first)
-                    .filter(|first| *first > at)
-                    .min(),
-            });
+            let before = periods.iter().map(|it| it.last).filter(|it| *it < at).max();
+            let after = periods
+                .iter()
+                .map(|it| it.first)
+                .filter(|it| *it > at)
+                .min();
+            return Err(Error::NotCovered { at, before, after });
         }
         (None, [only]) => Some(only),
         (None, _) => None,

@@ -33,13 +33,8 @@ pub(crate) struct Segment {
 impl Segment {
     /// Only the last segment may be open. A follower may complete it meanwhile.
     pub(crate) fn open(path: PathBuf, is_last: bool) -> Result<Self, Error> {
-        let open = is_last.then(|| (hidden(&path), true));
-        let candidates = [
-            Some((path.clone(), false)),
-            open,
-            Some((path.clone(), false)),
-        ];
-        for (name, is_open) in candidates.into_iter().flatten() {
+        for is_open in [false, is_last, false] {
+            let name = if is_open { hidden(&path) } else { path.clone() };
             match File::open(&name) {
                 Ok(file) => return Self::read_start(file, name, is_open),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -3,7 +3,10 @@
 mod mirror;
 mod restore;
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use trandb_backup::InvalidBackup;
 
@@ -120,6 +123,14 @@ impl Error {
         |source| Self::Io {
             path: path.into(),
             source,
+        }
+    }
+
+    /// Like [`at`](Self::at), for a file that its chain must have.
+    pub(crate) fn at_chain_file(path: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |error| match error.kind() {
+            io::ErrorKind::NotFound => Self::Missing(path.to_owned()),
+            _ => Self::at(path)(error),
         }
     }
 

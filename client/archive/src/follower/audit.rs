@@ -10,7 +10,12 @@ use std::{
 
 use trandb_backup::changes::Position;
 
-use crate::{archive::chain::Chain, error::Error, files::blocking, restore::Origin as _};
+use crate::{
+    archive::{base::BaseReader, chain::Chain},
+    error::Error,
+    files::blocking,
+    restore::Origin as _,
+};
 
 /// The number of blocks of a base that one call reads. This bounds the wait of a follower that is stopping.
 const BLOCKS_PER_CALL: usize = 64;
@@ -37,79 +42,61 @@ impl Audit {
     }
 
     /// Fails if a complete file of the chain is missing or damaged.
-    pub(super) async fn check(&mut self) -> Result<(), Error> {
-        let intact = self.intact.clone();
-        let stamps = blocking(move || {
-            intact
-                .iter()
-                .map(|(path, _)| stamp(path))
-                .collect::<Result<Vec<_>, _>>()
-        });
-        let is_unchanged = stamps
-            .await?
-            .iter()
-            .eq(self.intact.iter().map(|(_, stamp)| stamp));
-        if !is_unchanged || self.intact.is_empty() {
-            (self.intact, self.end) = (vec![self.read_base().await?], None);
+    pub(super) async fn check(self) -> Result<Self, Error> {
+        let (mut audit, mut base) = blocking(move || self.begin()).await?;
+        while let Some(reader) = base {
+            base = blocking(move || read_blocks(reader)).await?;
         }
-        while let Some(segment) = self.read_next_segment().await? {
-            self.intact.push(segment);
+        let mut has_more = true;
+        while has_more {
+            (has_more, audit) =
+                blocking(move || audit.read_segment().map(|it| (it, audit))).await?;
         }
-        Ok(())
+        Ok(audit)
     }
 
-    async fn read_base(&self) -> Result<(PathBuf, Stamp), Error> {
-        let chain = self.chain.clone();
-        let opened = blocking(move || Ok::<_, Error>((stamp(&chain.base())?, chain.open_base()?)));
-        let (stamp, reader) = opened.await?;
-        let mut rest = Some(reader);
-        while let Some(mut reader) = rest {
-            rest = blocking(move || {
-                for _ in 0..BLOCKS_PER_CALL {
-                    if reader.next_block()?.is_none() {
-                        return Ok(None);
-                    }
-                }
-                Ok::<_, Error>(Some(reader))
-            })
-            .await?;
+    /// Returns the base if all files must be read: at first, and after a change of any file.
+    fn begin(mut self) -> Result<(Self, Option<BaseReader>), Error> {
+        let mut is_unchanged = !self.intact.is_empty();
+        for (path, earlier) in &self.intact {
+            is_unchanged &= stamp(path)? == *earlier;
         }
-        Ok((self.chain.base(), stamp))
+        if is_unchanged {
+            return Ok((self, None));
+        }
+        let path = self.chain.base();
+        (self.intact, self.end) = (vec![(path.clone(), stamp(&path)?)], None);
+        self.chain.open_base().map(|base| (self, Some(base)))
     }
 
-    /// Reads the first segment that was not read yet, if it is complete.
-    async fn read_next_segment(&mut self) -> Result<Option<(PathBuf, Stamp)>, Error> {
-        let (chain, number, previous) = (
-            self.chain.clone(),
-            self.intact.len() as u64,
-            self.end.clone(),
-        );
-        let read = blocking(move || {
-            let (last, path) = (chain.last_number()?, chain.segment(number));
-            if number >= last && !path.exists() {
-                return Ok(None);
-            }
-            let stamp = stamp(&path)?;
-            let end = chain
-                .open_segment(number, last, previous.as_ref())?
-                .read_to_end()?;
-            Ok::<_, Error>(Some(((path, stamp), end)))
-        });
-        Ok(read.await?.map(|(segment, end)| {
-            self.end = end;
-            segment
-        }))
+    /// Reads the first segment that was not read yet. Returns `false` if it is not complete.
+    fn read_segment(&mut self) -> Result<bool, Error> {
+        let (number, last) = (self.intact.len() as u64, self.chain.last_number()?);
+        let path = self.chain.segment(number);
+        if number >= last && !path.exists() {
+            return Ok(false);
+        }
+        self.intact.push((path.clone(), stamp(&path)?));
+        let mut segment = self.chain.open_segment(number, last, self.end.as_ref())?;
+        self.end = segment.read_to_end()?;
+        Ok(true)
     }
 }
 
-fn stamp(path: &Path) -> Result<Stamp, Error> {
-    match path
-        .metadata()
-        .and_then(|it| Ok((it.len(), it.modified()?)))
-    {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            Err(Error::Missing(path.to_owned()))
+/// Reads the next blocks of a base. Returns it unless it has ended.
+fn read_blocks(mut base: BaseReader) -> Result<Option<BaseReader>, Error> {
+    for _ in 0..BLOCKS_PER_CALL {
+        if base.next_block()?.is_none() {
+            return Ok(None);
         }
-        stamp => stamp.map_err(Error::at(path)),
     }
+    Ok(Some(base))
+}
+
+fn stamp(path: &Path) -> Result<Stamp, Error> {
+    let metadata = path.metadata().map_err(Error::at_chain_file(path))?;
+    Ok((
+        metadata.len(),
+        metadata.modified().map_err(Error::at(path))?,
+    ))
 }

@@ -38,17 +38,13 @@ impl LockedArchive {
         &self,
         work: impl FnOnce(&Archive) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let (archive, lock, running) = (
-            self.archive.clone(),
-            Arc::clone(&self.lock),
-            self.writes.subscribe(),
-        );
+        let (own, running) = (self.clone(), self.writes.subscribe());
         blocking(move || {
-            let held =
-                check_name(&lock, &archive.lock_path()).map_err(Error::at(archive.lock_path()));
-            let result = held.and_then(|()| work(&archive));
+            let path = own.archive.lock_path();
+            let held = check_name(&own.lock, &path).map_err(Error::at(path));
+            let result = held.and_then(|()| work(&own.archive));
             // Drop the lock first, so that it is already free when the last write counts as ended.
-            drop((lock, running));
+            drop((own, running));
             result
         })
         .await

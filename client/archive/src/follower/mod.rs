@@ -432,7 +432,7 @@ impl Follower {
     ) -> Result<Infallible, Error> {
         let (mut audit, mut pruner) = (Audit::new(chain), Pruner::new(self.keep));
         loop {
-            audit.check().await?;
+            audit = audit.check().await?;
             is_restorable.store(true, Relaxed);
             let followed_ms = self.memory().followed_ms;
             let pruned;

@@ -1,6 +1,6 @@
 //! Moves the changes of one chain from their watch to the disk.
 
-use std::{future::pending, mem, pin::pin, time::Duration};
+use std::{mem, pin::pin, time::Duration};
 
 use tokio::time::{Instant, sleep_until};
 use trandb_backup::changes::{Batch, Position};
@@ -80,16 +80,10 @@ impl Recorder {
         let mut stop = pin!(stop);
         let (mut unsynced, mut due) = (Unsynced::default(), None);
         loop {
-            let sync_is_due = async {
-                match due {
-                    Some(due) => sleep_until(due).await,
-                    None => pending().await,
-                }
-            };
             let end = tokio::select! {
                 biased;
                 () = &mut stop => Some(Ok(())),
-                () = sync_is_due => None,
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => None,
                 received = self.changes.next() => match received {
                     Ok(received) => {
                         due.get_or_insert_with(|| Instant::now() + SYNC_DELAY);

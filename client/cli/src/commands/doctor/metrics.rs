@@ -7,16 +7,8 @@ pub(crate) struct Metrics(pub(crate) String);
 impl Metrics {
     /// Returns the samples of `trandb_{name}`: the value of the first label, and the number rounded down.
     pub(super) fn samples<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
-        self.samples_of("trandb_", name)
-    }
-
-    fn samples_of<'a>(
-        &'a self,
-        family: &'a str,
-        name: &'a str,
-    ) -> impl Iterator<Item = (&'a str, u64)> {
         self.0.lines().filter_map(move |line| {
-            let rest = line.strip_prefix(family)?.strip_prefix(name)?;
+            let rest = line.strip_prefix("trandb_")?.strip_prefix(name)?;
             let (labels, number) = rest.rsplit_once(' ')?;
             let label = match labels {
                 "" => "",
@@ -32,9 +24,11 @@ impl Metrics {
         })
     }
 
-    /// Returns the number of `process_{name}`.
+    /// Returns the number of `process_{name}`, rounded down.
     pub(super) fn of_process(&self, name: &str) -> Option<u64> {
-        Some(self.samples_of("process_", name).next()?.1)
+        let start = format!("process_{name} ");
+        let number = self.0.lines().find_map(|it| it.strip_prefix(&start))?;
+        number.split('.').next()?.parse().ok()
     }
 
     /// Returns the number of a metric without labels.

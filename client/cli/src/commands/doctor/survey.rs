@@ -76,13 +76,8 @@ impl Survey {
         let mut nodes = Vec::<Node>::new();
         let mut first = None;
         let mut failures = Vec::new();
-        let responses = join_all(
-            global
-                .endpoint
-                .iter()
-                .map(|at| Node::ask(global, credentials, at)),
-        )
-        .await;
+        let ask = |endpoint| Node::ask(global, credentials, endpoint);
+        let responses = join_all(global.endpoint.iter().map(ask)).await;
         for (endpoint, response) in global.endpoint.iter().zip(responses) {
             match response {
                 Ok(node) if nodes.iter().any(|known| known.is_same_as(&node)) => {}
