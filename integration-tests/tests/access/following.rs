@@ -163,6 +163,14 @@ async fn token_for_the_keys_of_a_backup_can_restore_it() {
 }
 
 #[tokio::test]
+async fn repair_waits_out_a_rate() {
+    let servers = Servers::start_with(Some(&json!({ "admin": { "admin": true, "rate": 1 } })));
+    servers.ok("put app/1 one");
+    servers.ok("backup @backup");
+    servers.ok(&servers.at_secured("restore @backup --prefix app/ --retries 0"));
+}
+
+#[tokio::test]
 async fn token_that_cannot_see_the_keys_passes_no_guard() {
     let blind = json!({ "admin": { "read": ["trandb/"], "write": [""] } });
     let servers = Servers::start_with(Some(&blind));

@@ -9,6 +9,7 @@ use trandb_client::{
     predicate::Predicates,
 };
 use trandb_common::limits::RANGE_KEYS_MAX;
+use trandb_server::TestServer;
 
 use super::{Shell, file, json, sum};
 
@@ -117,6 +118,45 @@ fn dry_run_lists_the_writes_and_a_busy_key_stops_no_other() {
 }
 
 #[tokio::test]
+async fn dry_run_ends_like_the_real_run() {
+    let source = Shell::with(["p/a"]);
+    for key in 0..6 {
+        let put = source
+            .0
+            .client()
+            .put(format!("p/{key}"), vec![0; 1_000_000]);
+        put.await.expect("written");
+    }
+    let backup = backup_of(&source);
+    for (mebibytes, is_claimed, code) in [(5, false, 4), (50, false, 0), (50, true, 4)] {
+        for options in ["", " --prefix p/"] {
+            let server = TestServer::builder().memory_limit(mebibytes << 20).start();
+            let shell = Shell(server.expect("a server"));
+            if is_claimed {
+                claim(&shell.0.client(), "p/").await;
+            }
+            for dry_run in [" --dry-run", ""] {
+                let command = restore(&backup, &format!("{options}{dry_run}"));
+                assert_eq!(shell.code(&command), Some(code), "{mebibytes} {command}");
+            }
+        }
+    }
+}
+
+async fn claim(client: &Client, prefix: &str) {
+    let (claim, mut predicates) = (
+        Claim::new(1.into(), prefix, ClaimPurpose::Mirror),
+        Predicates::default(),
+    );
+    predicates.set_claim(claim, ClaimAction::Take);
+    let nothing = TransactionOps::default();
+    client
+        .commit_under_new_id(&nothing, &predicates)
+        .await
+        .expect("claimed");
+}
+
+#[tokio::test]
 async fn database_that_mirrors_a_prefix_repairs_its_own_keys() {
     let shell = Shell::with(["own", "prices/tea"]);
     let client = Client::connect(format!("http://{}", shell.0.address())).expect("legal");
@@ -130,23 +170,8 @@ async fn database_that_mirrors_a_prefix_repairs_its_own_keys() {
     // The mirror of an earlier release has no claim.
     assert_eq!(repair(&shell, &backup, "prices/ --replace"), Err(4));
     assert_eq!(repair(&shell, &backup, "p --replace"), Ok([0; 5]));
-    let mut predicates = Predicates::default();
-    predicates.set_claim(
-        Claim::new(1.into(), "prices/", ClaimPurpose::Mirror),
-        ClaimAction::Take,
-    );
-    let nothing = TransactionOps::default();
-    client
-        .commit_under_new_id(&nothing, &predicates)
-        .await
-        .expect("claimed");
-    for (options, expected) in [
-        ("prices/ --replace --dry-run", Err(4)),
-        (" --replace --dry-run", Ok([0, 1, 0, 0, 0])),
-        (" --replace", Ok([0, 1, 0, 0, 0])),
-    ] {
-        assert_eq!(repair(&shell, &backup, options), expected, "{options}");
-    }
+    claim(&client, "prices/").await;
+    assert_eq!(repair(&shell, &backup, " --replace"), Ok([0, 1, 0, 0, 0]));
     assert_eq!(
         repair(&shell, &backup, "own --replace"),
         Ok([0, 0, 0, 1, 0])

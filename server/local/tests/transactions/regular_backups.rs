@@ -186,7 +186,8 @@ async fn directory_that_another_server_has_taken_is_left_alone() {
     fs::remove_dir_all(fixture.path()).expect("own files");
     let stranger = Fixture::filled(0).await;
     let theirs = stranger.prepare(&fixture.path(), 1).expect("free");
-    let _ = tokio::time::timeout(2 * MINUTE, theirs.run(&stranger.harness.0)).await;
+    // The stranger ends between two of its looks at the directory.
+    let _ = tokio::time::timeout(MINUTE * 5 / 4, theirs.run(&stranger.harness.0)).await;
     assert_eq!(status.latest_timestamp(), 0, "the backup is not ours");
     fs::remove_dir_all(fixture.path()).expect("own files");
     sleep(2 * MINUTE).await;
