@@ -10,6 +10,7 @@ FOLDER has the programs `trandb-server` and `trandb` of that release. The result
     all.jsonl           an export of the cluster
     archive/            a continuous backup of the cluster, across a resharding
     mirror/             the data directory of a single server that mirrors the cluster
+    r1/, r2/            the data directories of a cluster that was recovered from r1; r2 has returned with a checkpoint
     tokens.jsonl        one token, which may read `k/`
     expected.json       what the release has read from its databases
 
@@ -18,6 +19,7 @@ All processes are killed in the end, so each directory needs its log. The script
 
 import base64
 import json
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -25,14 +27,15 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
+from functools import partial
 from http.client import HTTPConnection, HTTPMessage
 from pathlib import Path
 from urllib.parse import quote
 
-PROTOCOLS = {"77a65ac": 6, "a10e4ed": 11, "11a1cf2f": 12}
+PROTOCOLS = {"77a65ac": 6, "a10e4ed": 11, "11a1cf2f": 12, "7c92d88c": 13}
 """The newest protocol version of each release. It stands for the features of the release."""
 
-SESSIONS, COPIES, PARTITIONS = 9, 11, 12
+SESSIONS, COPIES, PARTITIONS, CHECKPOINTS = 9, 11, 12, 13
 
 TRANSACTION = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2"
 THIRTY_YEARS = 30 * 365 * 86_400
@@ -89,6 +92,7 @@ class Recorder:
         self._programs = programs
         self._folder = folder
         self._processes = processes
+        self._servers: dict[str, subprocess.Popen[bytes]] = {}
 
     def record(self) -> dict[str, object]:
         partitions = ["--partition=tenant/*/"] if self._protocol >= PARTITIONS else []
@@ -114,6 +118,8 @@ class Recorder:
         (self._folder / "all.jsonl").write_bytes(self._run(cluster, "export"))
         if mirror:
             wait_for(lambda: mirror.send("GET", "/keys/last"))
+        if self._protocol >= CHECKPOINTS:
+            self._recover_a_cluster()
         # The follower syncs its archive, and all replicas apply their logs.
         time.sleep(3)
         token = self._run(cluster, "token", "new", "--name=app", "--read=k/", "--append=tokens.jsonl")
@@ -125,15 +131,46 @@ class Recorder:
             "cluster": {"keys": cluster.read_all(), "session": sessions[1]},
         }
 
-    def _start(self, program: str, *arguments: str) -> None:
+    def _start(self, program: str, *arguments: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen([self._programs / program, *arguments], cwd=self._folder)
         self._processes.callback(process.wait)
         self._processes.callback(process.kill)
+        return process
 
     def _start_server(self, directory: str, number: int, *flags: str) -> Server:
         port = FIRST_PORT + 10 * number
-        self._start("trandb-server", f"--listen=127.0.0.1:{port}", f"--data-dir={directory}", "--log=error", *flags)
+        flags = (f"--listen=127.0.0.1:{port}", f"--data-dir={directory}", "--log=error", *flags)
+        self._servers[directory] = self._start("trandb-server", *flags)
         return Server(port)
+
+    def _kill(self, *directories: str) -> None:
+        for directory in directories:
+            self._servers[directory].kill()
+            self._servers[directory].wait()
+
+    def _recover_a_cluster(self) -> None:
+        """The cluster then has the keys `before` and `after`. Only the checkpoint of r2 has the key `lost`."""
+        peers = [f"127.0.0.1:{FIRST_PORT + 10 * number + 1}" for number in (5, 6, 7)]
+
+        def start(n: int) -> Server:
+            flags = [f"--name=n{n}", f"--peer-listen={peers[n - 1]}", f"--peers={','.join(peers)}"]
+            return self._start_server(f"r{n}", 4 + n, *flags, "--bootstrap-expect=3", "--shards=1")
+
+        nodes = [start(n) for n in (1, 2, 3)]
+        for node in nodes:
+            self._wait_until_ready(node)
+        nodes[0].put("before", b"b")
+        time.sleep(1)
+        self._kill("r1")
+        wait_for(lambda: nodes[1].send("PUT", "/keys/lost", b"l"))
+        self._kill("r2", "r3")
+        shutil.rmtree(self._folder / "r3")
+        wait_for(partial(start(1).send, "GET", "/cluster"))
+        time.sleep(3)
+        self._run(nodes[0], "cluster", "recover", "n2", "n3", "--yes")
+        wait_for(lambda: nodes[0].send("PUT", "/keys/after", b"a"))
+        self._wait_until_ready(start(2))
+        wait_for((self._folder / "r2/checkpoints/1/FORMAT").exists)
 
     def _run(self, server: Server, *arguments: str) -> bytes:
         command = [str(self._programs / "trandb"), f"--endpoint=http://127.0.0.1:{server.port}", *arguments]
@@ -194,7 +231,7 @@ def main(release: str, programs: str) -> None:
             expected = Recorder(PROTOCOLS[release], Path(programs).resolve(), folder, processes).record()
         (folder / "expected.json").write_text(json.dumps(expected))
         # Most bytes are zeros. As holes they cost nothing to unpack.
-        for path in [*folder.glob("*/log/*"), *folder.glob("*/RESERVE")]:
+        for path in [*folder.glob("**/log/*"), *folder.glob("*/RESERVE")]:
             subprocess.run(["fallocate", "--dig-holes", path], check=True)
         archive = Path(__file__).resolve().with_name(f"{release}.tar.gz")
         subprocess.run(["tar", "--format=gnu", "--numeric-owner", "-Sczf", archive, "-C", folder, "."], check=True)

@@ -18,13 +18,13 @@ use trandb_database::{clock::wall_clock, protocol::SUPPORTED};
 use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
-    process::{ServerProcess, cli_command, run_cli},
+    process::{ServerProcess, cli_command, run_cli, run_to_exit},
     raw_http::{Request, Response, send_request},
 };
 use trandb_processes::ChildProcess;
 use trandb_storage::DataDir;
 
-const RELEASES: [&str; 3] = ["77a65ac", "a10e4ed", "11a1cf2f"];
+const RELEASES: [&str; 4] = ["77a65ac", "a10e4ed", "11a1cf2f", "7c92d88c"];
 
 /// A copy gives this key the time to live of its session, which has ended long ago.
 const SESSION_KEY: &str = "of-session";
@@ -217,6 +217,24 @@ impl Release {
             .await;
     }
 
+    /// Exports the checkpoint of a node that has returned after a recovery, and starts that cluster.
+    async fn open_recovered_cluster(&self) {
+        let export = ["export", &self.path("r2/checkpoints/1"), &self.path("kept")];
+        assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));
+        let lines = fs::read_to_string(self.path("kept/shard-0-epoch-1.jsonl")).expect("an export");
+        assert!(lines.contains("\"lost\""), "{lines}");
+
+        let mut cluster = ProcessCluster::on_disk(3, &[]);
+        for (number, name) in ["r1", "r2"].into_iter().enumerate() {
+            fs::rename(self.path(name), cluster.directory(number)).expect("one file system");
+            cluster.start_node(number);
+        }
+        for (key, status) in [("before", 200), ("lost", 404), ("after", 200)] {
+            let response = send(cluster.address(1), get_key(key)).await;
+            response.assert_status(status);
+        }
+    }
+
     async fn use_token(&self) {
         let server = ServerProcess::start(&["--tokens", &self.path("tokens.jsonl")]);
         for (key, status) in [("k/0", 404), ("other", 403)] {
@@ -249,6 +267,9 @@ async fn files_of_each_release_open_whole() {
                 .await;
             release.promote_mirror(Some(cluster.address(0))).await;
             Release::unpack(name).promote_mirror(None).await;
+        }
+        if Path::new(&release.path("r2")).exists() {
+            release.open_recovered_cluster().await;
         }
     }
 }

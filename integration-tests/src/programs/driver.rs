@@ -363,7 +363,6 @@ impl<'a, D: Backend> Driver<'a, D> {
                         .await;
                     }
                 }
-                reply if reply.reason() == Some("protocol_too_old") => return,
                 _ => sleep(RETRY_PAUSE).await,
             }
         }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use trandb_database::protocol::CLAIMS;
 use trandb_engine::Limit;
 use trandb_model::{
     generator::{Feature, Program},
@@ -25,7 +24,7 @@ pub(super) fn of(
     is_cluster: bool,
     clock: Clock,
 ) -> Environment {
-    let (plan, limits) = (scenario.cluster_plan.as_ref(), &scenario.limits);
+    let limits = &scenario.limits;
     let has_operation = |is_of_kind| scenario.deployment().is_some_and(|it| it.has(is_of_kind));
     let is_calm = clock == Clock::Simulated
         && !is_cluster
@@ -52,9 +51,6 @@ pub(super) fn of(
             .or(limits.get(Limit::PageSlackKeys))
             .is_some(),
         has_small_budgets,
-        // The operator of a deployment may upgrade all nodes.
-        lacks_claims: scenario.deployment().is_none()
-            && plan.is_some_and(|plan| plan.held_protocol.is_some_and(|held| held < CLAIMS)),
         has_large_results,
         retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
         has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..)))

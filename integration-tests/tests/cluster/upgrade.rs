@@ -26,16 +26,10 @@ async fn restart(cluster: &mut ProcessCluster, number: usize, writers: &Backgrou
 
 /// Restarts each node without its hold. The version must rise after the last one, and not earlier.
 async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters) {
-    let claims = Request::get("/claims");
     for number in 0..3 {
         assert_eq!(
             cluster_status(cluster, 0).await["protocol_version"],
             SUPPORTED.oldest.0
-        );
-        let refusal = send_request(cluster.address(0), &claims).await.problem();
-        assert!(
-            refusal.detail.contains("protocol version 13"),
-            "{refusal:?}"
         );
         cluster.remove_flag(number, HOLD);
         restart(cluster, number, writers).await;
@@ -44,9 +38,6 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
         cluster_status(cluster, 0).await["protocol_version"] == SUPPORTED.newest.0
     })
     .await;
-    send_until_available(cluster, 0, &claims)
-        .await
-        .assert_status(200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,6 +190,7 @@ async fn use_all_features(cluster: &ProcessCluster, round: usize) {
             .parse()
             .expect("seconds");
         assert!(ttl <= 3_600, "{ttl}");
+        send(Request::get("/claims")).await;
         send(Request::get("/backup")).await;
     }
 }

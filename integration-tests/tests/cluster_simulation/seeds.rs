@@ -117,7 +117,7 @@ fn one_shard() {
     counts.unwrap_or_else(|found| panic!("{found}"));
 }
 
-/// At this version commands have wrappers in place of annotations, and claims are refused.
+/// The cluster holds the version of the previous release.
 #[test]
 fn programs_during_an_upgrade() {
     let scenario = |seed| {

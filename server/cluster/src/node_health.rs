@@ -44,13 +44,12 @@ pub struct HealthReport {
     /// Its transfers of leadership that have not lasted. Like the obstacles, they stand beside the report.
     #[serde(skip)]
     pub transfers: BTreeMap<GroupId, Transfer>,
-    /// The memory that is left below its ceiling, in bytes. It stands beside the report too, from version 13 on.
+    /// The memory that is left below its ceiling, in bytes. It stands beside the report too.
     #[serde(skip)]
     pub headroom: Option<u64>,
 }
 
-/// A node's attempts to hand a group to its preferred leader. [Version 13](trandb_database::protocol::TRANSFER_REPORTS)
-/// reports them.
+/// A node's attempts to hand a group to its preferred leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
     /// The preferred leader.

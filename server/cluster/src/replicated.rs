@@ -310,10 +310,6 @@ impl ClusterAdmin for ReplicatedShards {
         })
     }
 
-    fn protocol(&self) -> Option<ProtocolVersion> {
-        Some(self.router.get()?.groups.map(ClusterMap::protocol))
-    }
-
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>> {
         Box::pin(async move {
             let members = self.node.call_members().await;

@@ -69,9 +69,6 @@ pub trait ClusterAdmin: Send + Sync {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>>;
 
-    /// Returns the cluster's version of the protocol, or `None` until this node has joined.
-    fn protocol(&self) -> Option<ProtocolVersion>;
-
     /// Calls all other members, and returns by node id whether each has answered, or has refused or closed its
     /// connection. A member that is merely slow is left out.
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>>;

@@ -25,8 +25,6 @@ pub enum Error {
     Inapplicable(MutationError),
     /// A claim covers the key.
     Claim(ClaimRefusal),
-    /// The cluster's protocol has no claims yet.
-    ProtocolTooOld,
     /// No replica of the key's shard could serve the request in time.
     ShardUnavailable,
     /// The write may have happened, or may still happen.

@@ -13,7 +13,8 @@
 //! | version | adds |
 //! |---|---|
 //! | 12 | all of release `11a1cf2f` |
-//! | 13 | the cluster's epoch in forwarded requests and in records of splits; timelines; claims; annotations; transfers and headroom in health reports |
+//! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
+//! | 14 | nothing yet |
 
 use std::fmt;
 
@@ -49,21 +50,12 @@ impl VersionRange {
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
-    oldest: ProtocolVersion(12),
-    newest: ProtocolVersion(13),
+    oldest: ProtocolVersion(13),
+    newest: ProtocolVersion(14),
 };
 
 /// The earlier release that speaks the oldest supported version.
-pub const PREVIOUS_RELEASE: &str = "11a1cf2f";
+pub const PREVIOUS_RELEASE: &str = "7c92d88c";
 
 /// The first version in which nodes refuse the requests and splits of another epoch of the cluster.
 pub const CLUSTER_EPOCHS: ProtocolVersion = ProtocolVersion(13);
-
-/// The first version with claims.
-pub const CLAIMS: ProtocolVersion = ProtocolVersion(13);
-
-/// The first version with annotated commands.
-pub const ANNOTATIONS: ProtocolVersion = ProtocolVersion(13);
-
-/// The first version with transfers and headroom in health reports.
-pub const TRANSFER_REPORTS: ProtocolVersion = ProtocolVersion(13);

@@ -111,7 +111,11 @@ fn annotations_have_the_effect_of_their_wrappers() {
             let chosen = || (0..3).filter(|at| subset >> at & 1 == 1).map(|at| all[at]);
             let sent = postcard::to_stdvec(&command.clone().annotated(chosen())).expect("bytes");
             let one: Command = postcard::from_bytes(&sent).expect("a command");
-            let other = command.wrapped(chosen());
+            let other = chosen().fold(command, |command, annotation| match annotation {
+                Annotation::Room(room) => Command::Accounted(room, Box::new(command)),
+                Annotation::Stamp(stamp) => Command::Stamped(stamp, Box::new(command)),
+                Annotation::Steady(time) => Command::Steady(time, Box::new(command)),
+            });
             assert_eq!(one.time(), other.time());
             assert_eq!(annotated.apply(&one), wrapped.apply(&other));
             assert_eq!(annotated, wrapped);

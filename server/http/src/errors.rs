@@ -73,12 +73,6 @@ impl From<database::Error> for Rejection {
             ),
             database::Error::Inapplicable(error) => inapplicable(error, None),
             database::Error::Claim(refusal) => refusal.into(),
-            database::Error::ProtocolTooOld => Self::new(
-                ErrorCode::NotReady,
-                "Claims need protocol version 13. This request changed nothing. Upgrade all nodes, and start them \
-                 without --hold-version.",
-            )
-            .with_reason(Reason::ProtocolTooOld),
             database::Error::Snapshot(error) => error.into(),
             database::Error::TooManySnapshots => Self::new(
                 ErrorCode::Overloaded,
@@ -235,7 +229,6 @@ impl From<transactions::Error> for Rejection {
                 problem.into()
             }
             transactions::Error::Inapplicable { write, error } => inapplicable(error, Some(write)),
-            transactions::Error::ProtocolTooOld => database::Error::ProtocolTooOld.into(),
             transactions::Error::IdReused => Self::new(
                 ErrorCode::IdReused,
                 "A transaction with another body already has this id. This one had no effect. Use a new id \

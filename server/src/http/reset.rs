@@ -75,11 +75,7 @@ async fn replace_keys<S: Shards>(
 }
 
 async fn end_claims<S: Shards>(database: &Database<S>) -> Result<(), database::Error> {
-    let claims = match database.claims().await {
-        Err(database::Error::ProtocolTooOld) => Vec::new(),
-        claims => claims?,
-    };
-    for claim in claims {
+    for claim in database.claims().await? {
         let mut predicates = Predicates::default();
         predicates.set_claim(claim, ClaimAction::End);
         let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates);

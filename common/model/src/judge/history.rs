@@ -36,8 +36,6 @@ pub struct Environment {
     pub has_short_pages: bool,
     /// Whether the budgets are so small that they may fill.
     pub has_small_budgets: bool,
-    /// Whether a cluster stays at a protocol without claims.
-    pub lacks_claims: bool,
     /// Whether results may be too large to be retained.
     pub has_large_results: bool,
     /// Whether even small results may be too large to be retained.

@@ -29,9 +29,6 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         {
             Ok(())
         }
-        _ if environment.lacks_claims && refusal.is_none() && needs_claims(call) => {
-            Err("a cluster with an old protocol has claims")
-        }
         Reply::Failed(problem) => ensure(
             refusal.map_or_else(
                 || is_expected(call, problem),
@@ -45,10 +42,6 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         Reply::Claims(claims) => check_claims(claims, record.request.token),
         reply => check_success(call, reply, history),
     }
-}
-
-fn needs_claims(call: &Call) -> bool {
-    *call == Call::ListClaims || call.transaction().is_some_and(|it| it.claim.is_some())
 }
 
 fn check_claims(claims: &[Claim], token: Option<&Token>) -> Result<(), &'static str> {

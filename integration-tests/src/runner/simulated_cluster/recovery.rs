@@ -6,7 +6,6 @@ use tokio::sync::oneshot;
 use trandb_cluster::{
     ids::Epoch,
     node::{AdminError, Node, RecoveredGroup},
-    protocol::CLUSTER_EPOCHS,
 };
 use trandb_common::Key;
 use trandb_engine::{ReadReply, ShardId, route};
@@ -71,10 +70,6 @@ impl Simulation<'_> {
                 return self.recover(host, host);
             }
             self.pause(STORED_MS)?;
-            let version = self.newest_map().map(|map| map.protocol());
-            if !recovered.is_empty() && version < Some(CLUSTER_EPOCHS) {
-                return Err(format!("a recovery has left the protocol at {version:?}"));
-            }
             if survivors.len() == 1 && recovered.iter().any(|group| group.shard.is_none()) {
                 let mut cluster = self.cluster.lock();
                 cluster

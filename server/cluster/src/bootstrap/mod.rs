@@ -182,9 +182,9 @@ pub enum BootstrapResponse {
     UnsupportedProtocol(ProtocolVersion),
     /// No node asks for this. It keeps the positions of the later variants.
     Probed(Box<BootstrapResponse>, HealthReport),
-    /// To `ProbeWithObstacles`: the response to `Discover`, the receiver's report, and its obstacles.
+    /// To `ProbeWithObstacles`, before version 13: the response to `Discover`, the receiver's report, and its obstacles.
     ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
-    /// To `ProbeWithObstacles`, from version 13 on: the same, the transfers, and the headroom.
+    /// To `ProbeWithObstacles`: the same, the transfers, and the headroom.
     ProbedWithTransfers(
         Box<BootstrapResponse>,
         HealthReport,

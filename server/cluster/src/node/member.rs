@@ -328,7 +328,7 @@ impl MemberBuilder {
         }
         let groups = Groups::new(
             node,
-            self.config.info.clone(),
+            &self.config,
             &self.peers,
             members_group,
             shards,

@@ -9,7 +9,7 @@ use trandb_engine::{Query, QueryReply, ShardId};
 use super::Database;
 use crate::{
     error::Error,
-    shards::{Shards, has_claims, in_one_layout},
+    shards::{Shards, in_one_layout},
     sync::{Instant, timeout_at},
 };
 
@@ -18,9 +18,6 @@ impl<S: Shards> Database<S> {
     ///
     /// It asks all shards, because a recovery may have left a claim in only some of them.
     pub async fn claims(&self) -> Result<Vec<Claim>, Error> {
-        if !has_claims(self.shards()) {
-            return Err(Error::ProtocolTooOld);
-        }
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let ask = |shard| self.claims_of(shard, deadline);
         let of_shards = in_one_layout(self.shards(), |layout| {

@@ -24,7 +24,6 @@ use crate::{
     ceiling::Ceiling,
     cluster_admin::ClusterAdmin,
     memory::{MemoryReport, OUTCOME_DIVISOR},
-    protocol::CLAIMS,
     sync::Instant,
 };
 
@@ -93,14 +92,6 @@ pub(crate) async fn in_one_layout<T, F: Future<Output = T>>(
             return result;
         }
     }
-}
-
-/// Whether the shards have claims. Only a cluster in an upgrade lacks them.
-pub(crate) fn has_claims(shards: &impl Shards) -> bool {
-    shards
-        .cluster_admin()
-        .and_then(ClusterAdmin::protocol)
-        .is_none_or(|spoken| spoken >= CLAIMS)
 }
 
 /// All shards of a database.

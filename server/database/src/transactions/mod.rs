@@ -68,7 +68,7 @@ use self::{
 };
 use crate::{
     Shards,
-    shards::{ShardError, ShardQueries as _, has_claims, in_one_layout},
+    shards::{ShardError, ShardQueries as _, in_one_layout},
     sync::{AtomicU64, Instant},
     task,
 };
@@ -125,8 +125,6 @@ pub enum Error {
         /// The reason.
         error: MutationError,
     },
-    /// Not committed: the cluster's protocol has no claims yet.
-    ProtocolTooOld,
     /// Not committed: another transaction has the same id.
     IdReused,
     /// Not committed: its keys stayed locked until the timeout.
@@ -236,9 +234,6 @@ impl<S: Shards> Transactions<S> {
         mut refusal: Option<Input>,
     ) -> Result<Committed, Error> {
         let predicates = spec.body.predicates();
-        if predicates.is_some_and(|all| all.claim().is_some()) && !has_claims(&*self.shards) {
-            return Err(Error::ProtocolTooOld);
-        }
         if predicates.is_some() || spec.id.is_some() {
             spec.body = spec.body.retaining_results();
         }

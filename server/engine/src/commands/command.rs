@@ -203,17 +203,6 @@ impl Command {
         Self::Annotated(annotations, Box::new(self))
     }
 
-    /// Like [`annotated`](Self::annotated), with one wrapper for each annotation. Protocol version 12 has only these.
-    #[must_use]
-    pub fn wrapped(self, annotations: impl IntoIterator<Item = Annotation>) -> Self {
-        let wrap = |command, annotation| match annotation {
-            Annotation::Room(room) => Self::Accounted(room, Box::new(command)),
-            Annotation::Stamp(stamp) => Self::Stamped(stamp, Box::new(command)),
-            Annotation::Steady(time) => Self::Steady(time, Box::new(command)),
-        };
-        annotations.into_iter().fold(self, wrap)
-    }
-
     /// The key of a plain write; `None` for transaction commands.
     pub fn key(&self) -> Option<&Key> {
         match self {

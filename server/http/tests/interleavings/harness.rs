@@ -264,7 +264,6 @@ fn refused(error: &Error, condition: Option<RecordedCondition>) -> Option<KvActi
         | Error::MemoryFull { .. }
         | Error::DiskFull
         | Error::Inapplicable(_)
-        | Error::ProtocolTooOld
         | Error::ShardUnavailable
         | Error::Unknown => None,
         Error::PreconditionFailed(current) => Some(KvAction::ConditionFailed {

@@ -24,8 +24,7 @@ export async function refreshClaims(options) {
     claimsFailure = "";
   } catch (error) {
     if (error.status === 403) nextClaimsRequestMs = Infinity;
-    // A cluster has no claims until all of its nodes are upgraded.
-    claimsFailure = error.reason === "protocol_too_old" ? "" : error.message;
+    claimsFailure = error.message;
   }
 }
 

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::{Key, Partitioning, Value, wire::cluster as wire};
-use trandb_database::protocol::SUPPORTED;
+use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
 use trandb_engine::{Command, Condition, LogTime, ReadReply, Reply, ShardId, VersionedValue};
 use trandb_storage::{DataDir, Fsync, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
@@ -35,6 +35,8 @@ use trandb_cluster::{
 
 /// The shard that tests read and write.
 pub(super) const SHARD: ShardId = ShardId(0);
+/// The last version without epochs of the cluster. Data directories may still have it.
+pub(super) const BEFORE_EPOCHS: ProtocolVersion = ProtocolVersion(12);
 pub(super) const DEAD_AFTER_SECONDS: u64 = 8;
 /// The size of a segment of the journal.
 pub(super) const SEGMENT_BYTES: u64 = 128 << 10;

@@ -10,7 +10,7 @@ use trandb_cluster::{
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
 use trandb_storage::{Fsync, disk::Disk as _};
 
-use super::cluster::{Cluster, DEAD_AFTER_SECONDS, SHARD, name, value, within};
+use super::cluster::{BEFORE_EPOCHS, Cluster, DEAD_AFTER_SECONDS, SHARD, name, value, within};
 
 const FIRST: usize = 0;
 const BYSTANDER: usize = 1;
@@ -66,7 +66,7 @@ async fn survivor_of_a_missed_recovery_changes_nothing_when_it_returns() {
 /// The dead nodes outlive their survivor. One of them needs a recovery, and two of them have a majority without one.
 #[tokio::test(start_paused = true)]
 async fn survivor_that_was_declared_dead_changes_nothing() {
-    for version in [CLUSTER_EPOCHS, SUPPORTED.oldest] {
+    for version in [CLUSTER_EPOCHS, BEFORE_EPOCHS] {
         for (returning, dead) in [
             (&[SECOND][..], &[FIRST, BYSTANDER][..]),
             (&[BYSTANDER, SECOND], &[FIRST]),
@@ -102,7 +102,7 @@ async fn survivor_does_not_start_beside_a_majority_that_has_gone_on() {
         let [is_held, is_removed, is_replaced, has_moved] =
             [1, 2, 4, 8].map(|bit| variant & bit != 0);
         let version = if is_held {
-            SUPPORTED.oldest
+            BEFORE_EPOCHS
         } else {
             SUPPORTED.newest
         };
@@ -235,7 +235,7 @@ async fn survivor_of_a_shard_does_not_start_beside_its_old_majority() {
 
 #[tokio::test(start_paused = true)]
 async fn both_sides_of_a_broken_network_keep_their_writes() {
-    for version in [CLUSTER_EPOCHS, SUPPORTED.oldest] {
+    for version in [CLUSTER_EPOCHS, BEFORE_EPOCHS] {
         let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
         let mut cluster = cluster.run().await;
         cluster.write(FIRST, "k", "common").await;

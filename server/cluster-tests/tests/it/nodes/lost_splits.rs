@@ -9,12 +9,12 @@ use trandb_cluster::{
     node::{AdminError, ExitReason},
 };
 use trandb_common::Partitioning;
-use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
+use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::{Condition, ListQuery, Shard, ShardId};
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, put, throughout, value, within},
+    cluster::{BEFORE_EPOCHS, Cluster, SHARD, after, key, put, throughout, value, within},
     databases::put_key,
 };
 
@@ -66,7 +66,7 @@ pub(super) async fn missed_resharding(recovery: Recovery) -> Cluster {
     let version = if recovery == Recovery::Current {
         CLUSTER_EPOCHS
     } else {
-        SUPPORTED.oldest
+        BEFORE_EPOCHS
     };
     let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
     let mut cluster = cluster.on_disks(Fsync::Always).run().await;
@@ -186,7 +186,7 @@ async fn nodes_that_start_behind_a_broken_link_bring_back_no_child() {
 async fn survivor_restarts_with_the_map_of_its_recovery() {
     for (recovery, version) in [
         (Recovery::OfHeldVersion, CLUSTER_EPOCHS),
-        (Recovery::ByEarlierRelease, SUPPORTED.oldest),
+        (Recovery::ByEarlierRelease, BEFORE_EPOCHS),
     ] {
         let mut cluster = recovered_without_the_splits(recovery).await;
         let history = |cluster: &Cluster| cluster.node(SURVIVOR).map().map(|map| map.history());

@@ -12,7 +12,9 @@ use trandb_storage::{
     disk::{Disk as _, SimulatedDisk},
 };
 
-use super::cluster::{Cluster, SHARD, key, large_text, name, put, read_directory, value, within};
+use super::cluster::{
+    BEFORE_EPOCHS, Cluster, SHARD, key, large_text, name, put, read_directory, value, within,
+};
 
 const SURVIVOR: usize = 0;
 const DEAD: [usize; 2] = [1, 2];
@@ -139,7 +141,7 @@ async fn every_acknowledged_write_stays_on_a_disk() {
     let first: u64 = number("TRANDB_SEED", 0);
     for seed in first..first + number("TRANDB_SEEDS", 32) {
         let random = &mut fastrand::Rng::with_seed(seed);
-        let version = [SUPPORTED.oldest, SUPPORTED.newest][usize::from(seed & 1 != 0)];
+        let version = [BEFORE_EPOCHS, SUPPORTED.newest][usize::from(seed & 1 != 0)];
         let fsync = [Fsync::EverySecond, Fsync::Always][usize::from(seed & 2 != 0)];
         let steps = Step::draw_all(random);
         println!("TRANDB_SEED={seed}: version {version}, {fsync:?}, {steps:?}");

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use trandb_cluster::node::ExitReason;
-use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
+use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, name, throughout, within},
+    cluster::{BEFORE_EPOCHS, Cluster, name, throughout, within},
     lost_splits::{
         ALL, DEAD, Recovery, SURVIVOR, assert_filled, fill, missed_resharding, recover_survivor,
         recovered_without_the_splits,
@@ -192,7 +192,7 @@ async fn quarantine_outlasts_an_upgrade_and_a_further_recovery() {
 /// A cluster of version 12 in which all nodes know of a split.
 async fn resharded(nodes: u8) -> Cluster {
     let cluster = Cluster::new(nodes.into()).with_shards(1, nodes);
-    let cluster = cluster.with(|config| config.cluster.protocol = SUPPORTED.oldest);
+    let cluster = cluster.with(|config| config.cluster.protocol = BEFORE_EPOCHS);
     let cluster = cluster.on_disks(Fsync::Always).run().await;
     assert_eq!(cluster.reshard(0, 2).await, Ok(()));
     cluster.await_shards(&ALL, 2).await;

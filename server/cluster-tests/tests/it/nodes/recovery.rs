@@ -4,13 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
-use trandb_database::{
-    cluster_admin::ClusterAdmin as _,
-    protocol::{CLUSTER_EPOCHS, SUPPORTED},
-};
+use trandb_database::{cluster_admin::ClusterAdmin as _, protocol::CLUSTER_EPOCHS};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
-use super::cluster::{Cluster, SHARD, after, name, put, throughout, value, within};
+use super::cluster::{BEFORE_EPOCHS, Cluster, SHARD, after, name, put, throughout, value, within};
 use trandb_cluster::{
     ids::{Epoch, NodeId},
     node::{AdminError, ExitReason, RecoveryMode},
@@ -100,7 +97,7 @@ async fn shard_waits_for_a_silent_node_that_is_not_named() {
 }
 
 fn at_held_version(cluster: Cluster) -> Cluster {
-    cluster.with(|config| config.cluster.protocol = SUPPORTED.oldest)
+    cluster.with(|config| config.cluster.protocol = BEFORE_EPOCHS)
 }
 
 /// Crashes two replicas of the shard. Returns the machines that run, and those that are dead.
@@ -122,7 +119,7 @@ async fn recovery_raises_a_held_version() {
         assert_eq!(cluster.recover(0, &[]).await, Ok(Vec::new()));
         assert_eq!(
             cluster.status(0).protocol,
-            SUPPORTED.oldest,
+            BEFORE_EPOCHS,
             "nothing was recovered"
         );
 
@@ -157,7 +154,7 @@ async fn node_of_an_earlier_release_must_be_upgraded_first() {
         let map = cluster.node(asked).map().expect("a member");
         assert_eq!(
             (map.protocol(), map.cluster_epoch()),
-            (SUPPORTED.oldest, Epoch::FIRST)
+            (BEFORE_EPOCHS, Epoch::FIRST)
         );
 
         cluster.network.set_earlier_release(None);

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trandb_common::{
     Key, KeyRange, Partitioning, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
 };
-use trandb_database::{protocol::SUPPORTED, watch::Selection};
+use trandb_database::watch::Selection;
 use trandb_engine::{
     AttemptId, Condition, ListQuery, Query, QueryReply, Shard, ShardId, SplitStage, ViewRead,
     ViewReply,
@@ -15,7 +15,7 @@ use trandb_engine::{
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, after, key, large_text, name, throughout, value, within},
+    cluster::{BEFORE_EPOCHS, Cluster, after, key, large_text, name, throughout, value, within},
     databases::{NodeDatabase, put_key},
     sessions::{LONG_TTL, SHORT_TTL, Session},
 };
@@ -598,7 +598,7 @@ async fn recover_during_resharding(mut cluster: Cluster) {
 #[tokio::test(start_paused = true)]
 async fn automatic_recovery_takes_no_partial_copy_at_a_held_version() {
     let cluster = Cluster::new(5).with(|config| {
-        (config.cluster.protocol, config.recovery) = (SUPPORTED.oldest, RecoveryMode::Auto);
+        (config.cluster.protocol, config.recovery) = (BEFORE_EPOCHS, RecoveryMode::Auto);
     });
     let mut cluster = cluster.run().await;
     for number in 0..48 {

@@ -5,10 +5,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trandb_cluster::node::ExitReason;
 use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
-use trandb_engine::Command;
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, SHARD, throughout, value, within};
+use super::cluster::{BEFORE_EPOCHS, Cluster, SHARD, throughout, value, within};
 
 const PREVIOUS: ProtocolVersion = SUPPORTED.oldest;
 
@@ -117,17 +116,20 @@ async fn release_refuses_a_later_version() {
 /// The shard has a leader long before the version rises.
 #[tokio::test(start_paused = true)]
 async fn stored_version_serves_nothing_until_it_has_risen() {
-    let mut cluster = at_version(Cluster::new(3), ProtocolVersion(11));
+    let cluster = Cluster::new(3).on_disks(Fsync::Always);
+    let mut cluster = at_version(cluster, BEFORE_EPOCHS).run().await;
+    cluster.crash(&[0, 1, 2]);
+    let mut cluster = at_version(cluster, PREVIOUS);
     cluster.start_all();
     within(5, "the node joins", || cluster.node(0).status().is_some()).await;
     cluster.write(0, "k", "v").await;
     assert_eq!(cluster.status(0).protocol, SUPPORTED.oldest);
 }
 
-/// The founders store a map of an earlier release, and crash before they have raised its version.
+/// The founders store a map of an earlier release.
 #[tokio::test(start_paused = true)]
 async fn only_a_majority_raises_a_stored_version() {
-    for stored in [1, 6, 11].map(ProtocolVersion) {
+    for stored in [1, 6, 12].map(ProtocolVersion) {
         let cluster = Cluster::new(3).with_shards(3, 1).on_disks(Fsync::Always);
         let mut cluster = at_version(cluster, stored);
         cluster.start_all();
@@ -153,23 +155,5 @@ async fn only_a_majority_raises_a_stored_version() {
         cluster.settle().await;
         assert_rises(&cluster, SUPPORTED.newest).await;
         assert_eq!(cluster.read(0, "k").await.value, value("v"));
-    }
-}
-
-/// The leader is cut off, so the command stays in its log.
-#[tokio::test(start_paused = true)]
-async fn commands_are_annotated_only_after_the_upgrade() {
-    for version in [PREVIOUS, SUPPORTED.newest] {
-        let cluster = at_version(Cluster::new(3), version).run().await;
-        let (keys, now) = (Vec::new(), cluster.node(1).clock().now());
-        cluster.network.isolate(&[1]);
-        let _ = cluster.execute(1, &Command::Expire { keys, now }).await;
-        let leader = cluster.node(1).probe(SHARD).expect("a replica");
-        let logged = leader.unapplied_commands().pop().expect("an entry");
-        match *logged {
-            Command::Steady(..) if version == PREVIOUS => {}
-            Command::Annotated(..) if version != PREVIOUS => {}
-            _ => panic!("{version}: {logged:?}"),
-        }
     }
 }

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use trandb_database::{
-    clock::Clock,
-    protocol::{ProtocolVersion, TRANSFER_REPORTS},
-};
+use trandb_database::{clock::Clock, protocol::ProtocolVersion};
 
 use super::{bootstrap_client::BootstrapClient, upgrade::reported_version};
 use crate::{
@@ -50,10 +47,8 @@ impl BootstrapHandler {
             BootstrapRequest::Probe { name } => self.discover(groups, &name, None),
             BootstrapRequest::ProbeWithObstacles { name } => {
                 let response = self.discover(groups, &name, None);
-                let has_transfers =
-                    groups.is_some_and(|it| it.map(ClusterMap::protocol) >= TRANSFER_REPORTS);
                 match groups.map(|groups| self.health.report(groups)) {
-                    Some(report) if has_transfers => {
+                    Some(report) => {
                         let headroom = report.headroom;
                         let (obstacles, transfers) =
                             (report.obstacles.clone(), report.transfers.clone());
@@ -63,14 +58,6 @@ impl BootstrapHandler {
                             obstacles,
                             transfers,
                             headroom,
-                        )
-                    }
-                    Some(report) => {
-                        let obstacles = report.obstacles.clone();
-                        BootstrapResponse::ProbedWithObstacles(
-                            Box::new(response),
-                            report,
-                            obstacles,
                         )
                     }
                     None => response,

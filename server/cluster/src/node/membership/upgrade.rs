@@ -51,16 +51,16 @@ pub(crate) async fn update_version(
     offers: &BTreeMap<NodeId, ProtocolVersion>,
 ) -> Result<(), ExitReason> {
     match groups.map(ClusterMap::protocol) {
-        version if SUPPORTED.contains(version) => follow_offers(groups, peers, offers).await,
         // The version has risen while this node was downgraded.
         version if version > SUPPORTED.newest => {
             return Err(ExitReason::UnsupportedProtocol(version));
         }
-        version => {
+        version if groups.awaits_upgrade() => {
             check_members(groups, client, version).await?;
             let (to, members) = (SUPPORTED.oldest, groups.map(ClusterMap::node_ids));
             raise(groups, MapCommand::RaiseProtocol { to, members }).await;
         }
+        _ => follow_offers(groups, peers, offers).await,
     }
     Ok(())
 }
@@ -115,14 +115,14 @@ mod tests {
     fn only_a_member_without_a_common_version_is_refused() {
         // The own map, the member's map, its offer, and whether the two can work together.
         for (own, theirs, offered, is_accepted) in [
-            (11, 11, 11, false),
+            (12, 12, 12, false),
             (6, 6, 1, false),
-            (11, 11, 12, false),
-            (11, 12, 1, true),
-            (12, 11, 11, true),
-            (11, 0, 1, true),
-            (12, 13, 13, true),
-            (13, 14, 14, false),
+            (12, 12, 13, false),
+            (12, 13, 1, true),
+            (13, 12, 12, true),
+            (12, 0, 1, true),
+            (13, 14, 14, true),
+            (14, 15, 15, false),
         ] {
             let health = NodeHealth {
                 cluster_version: ProtocolVersion(theirs),

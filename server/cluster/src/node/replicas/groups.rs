@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::{sync::watch, time::Instant};
-use trandb_database::protocol::{CLUSTER_EPOCHS, SUPPORTED};
+use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion, SUPPORTED};
 use trandb_engine::ShardId;
 
 use super::{
@@ -24,8 +24,8 @@ use crate::{
     ids::{Epoch, NodeId},
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
     node::{
-        lifecycle::ExitReason, membership::eviction::find_eviction, names::node_name,
-        recovery::Quarantine,
+        config::Config, lifecycle::ExitReason, membership::eviction::find_eviction,
+        names::node_name, recovery::Quarantine,
     },
     peer::{AddressBook, Identity, Listing, Peers},
     transport::Address,
@@ -59,6 +59,8 @@ pub(crate) struct Groups {
     newer_map: RwLock<Option<ClusterMap>>,
     /// Whether the newest map has evicted this node.
     evicted: AtomicBool,
+    /// The oldest version of the protocol at which this node serves.
+    oldest_version: ProtocolVersion,
     /// Whether the newest map has a version of the protocol that this release only replays.
     awaits_upgrade: AtomicBool,
     /// The last probe of a member that is newer than the map: its id, its name, and the time.
@@ -69,7 +71,7 @@ impl Groups {
     /// Creates the groups of a node with its replica of the members group and the slots of all shards.
     pub(crate) fn new(
         node: NodeId,
-        info: NodeInfo,
+        config: &Config,
         peers: &Peers,
         members_group: RaftGroup<ClusterMap>,
         mut shards: Vec<ReplicaSlot<Replica>>,
@@ -80,7 +82,9 @@ impl Groups {
         shards.resize_with(SHARDS_MAX.into(), ReplicaSlot::empty);
         let groups = Self {
             node,
-            info,
+            info: config.info.clone(),
+            // Only a test offers an earlier version, to stand in for an earlier release.
+            oldest_version: SUPPORTED.oldest.min(config.cluster.protocol),
             addresses: Arc::clone(peers.addresses()),
             identity: peers.identity().clone(),
             requested_restart: watch::Sender::default(),
@@ -219,7 +223,7 @@ impl Groups {
         self.map(|map| {
             self.quarantine.follow(self.node, map);
             self.awaits_upgrade
-                .store(map.protocol() < SUPPORTED.oldest, Ordering::Relaxed);
+                .store(map.protocol() < self.oldest_version, Ordering::Relaxed);
             let listed = map.addresses().map(|Address { node, addr }| {
                 let name = node_name(map, node);
                 (node, Listing { name, addr })

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
-use trandb_database::{clock::Clock, protocol::ANNOTATIONS};
+use trandb_database::clock::Clock;
 use trandb_engine::{
     Annotation, Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId, ViewRead,
 };
@@ -270,12 +270,7 @@ impl LocalReplicas {
         });
         let steady = self.steady_time(group, &command, deadline).await?;
         let annotations = [room, stamp, steady.map(Annotation::Steady)];
-        let annotations = annotations.into_iter().flatten();
-        Ok(if self.groups.map(ClusterMap::protocol) >= ANNOTATIONS {
-            command.annotated(annotations)
-        } else {
-            command.wrapped(annotations)
-        })
+        Ok(command.annotated(annotations.into_iter().flatten()))
     }
 
     /// The steady time for `command`, if it needs one. A new leader first waits until it knows the end of its log.
