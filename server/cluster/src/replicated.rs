@@ -18,7 +18,6 @@ use trandb_database::{
     ceiling::Ceiling,
     cluster_admin::{AdminError, ClusterAdmin, ReplicaAge},
     memory::MemoryReport,
-    protocol::ProtocolVersion,
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
     task::sleep_coalesced,
@@ -30,7 +29,6 @@ use trandb_engine::{
 use trandb_storage::JournalStats;
 
 use crate::{
-    cluster_map::ClusterMap,
     group::Group as _,
     node::{Node, RequestError, Router, answer_for_undone_shard},
 };

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use trandb_database::protocol::{SUPPORTED, VersionRange};
 use trandb_engine::LogTime;
 
 use crate::{bootstrap::ClusterConfig, cluster_map::NodeInfo, group::Settings, limits::SHARDS_MAX};
@@ -37,6 +38,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// The versions of the protocol at which the node serves. A test may offer an earlier version than this release
+    /// speaks, to stand in for an earlier release.
+    pub(crate) fn versions(&self) -> VersionRange {
+        VersionRange {
+            oldest: SUPPORTED.oldest.min(self.cluster.protocol),
+            ..SUPPORTED
+        }
+    }
+
     pub(super) fn check(&self) -> Result<(), InvalidConfig> {
         if !self.info.is_valid() {
             return Err(InvalidConfig::NodeInfo);

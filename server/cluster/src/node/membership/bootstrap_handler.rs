@@ -10,7 +10,7 @@ use trandb_database::{clock::Clock, protocol::ProtocolVersion};
 use super::{bootstrap_client::BootstrapClient, upgrade::reported_version};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
-    cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
+    cluster_map::{MapCommand, MapReply, Registration},
     codec::{decode, encode},
     group::{Group as _, ProposeError},
     ids::{ClusterId, NodeId},

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::{join_all, try_join};
 use tokio::time::sleep;
-use trandb_database::{clock::Clock, protocol::SUPPORTED};
+use trandb_database::clock::Clock;
 
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
@@ -239,7 +239,7 @@ impl Joiner {
                 incarnation,
                 predecessor,
                 info: self.config.info.clone(),
-                versions: SUPPORTED,
+                versions: self.config.versions(),
             });
             match self.client.send(&addr, &request).await {
                 Some(BootstrapResponse::Registered { node, plan, time }) => {

@@ -56,7 +56,7 @@ impl RestartCheck<'_> {
         if self.newest_map.map(ClusterMap::cluster_epoch) < self.disk.evicted_in() {
             tracing::warn!(
                 "this node was removed, and reaches no node of its cluster. If that cluster is lost, keep this data \
-                 directory: it starts again without the line `evicted-in` in its file FORMAT"
+                 directory: it starts again without the lines `evicted-in` and `checksum` in its file FORMAT"
             );
             return Err(ExitReason::Removed);
         }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::{sync::watch, time::Instant};
-use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion, SUPPORTED};
+use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion};
 use trandb_engine::ShardId;
 
 use super::{
@@ -83,8 +83,7 @@ impl Groups {
         let groups = Self {
             node,
             info: config.info.clone(),
-            // Only a test offers an earlier version, to stand in for an earlier release.
-            oldest_version: SUPPORTED.oldest.min(config.cluster.protocol),
+            oldest_version: config.versions().oldest,
             addresses: Arc::clone(peers.addresses()),
             identity: peers.identity().clone(),
             requested_restart: watch::Sender::default(),
