@@ -24,7 +24,7 @@ pub(super) fn of(
     is_cluster: bool,
     clock: Clock,
 ) -> Environment {
-    let limits = &scenario.limits;
+    let (plan, limits) = (scenario.cluster_plan.as_ref(), &scenario.limits);
     let has_operation = |is_of_kind| scenario.deployment().is_some_and(|it| it.has(is_of_kind));
     let is_calm = clock == Clock::Simulated
         && !is_cluster

@@ -3,6 +3,7 @@
 use std::{fs, process::Command, time::Duration};
 
 use trandb_integration_tests::{cluster::ProcessCluster, process::run_to_exit};
+use trandb_storage::DataDir;
 
 use super::{
     availability::{cluster_status, read, write},
@@ -73,15 +74,15 @@ async fn damaged_node_is_rebuilt_from_its_peers() {
         .min()
         .expect("a segment");
     let mut bytes = fs::read(&segment).expect("readable");
-    let address = bytes.windows(9).position(|bytes| bytes == b"127.0.0.1");
-    bytes[address.expect("a membership")] ^= 1;
+    let value = bytes.windows(4).position(|bytes| bytes == b"kept");
+    bytes[value.expect("the write")..].fill(0);
     fs::write(&segment, bytes).expect("writable");
 
+    let directory = cluster.directory(2);
+    let message = refusal(&["salvage", directory.to_str().expect("UTF-8")]).await;
+    assert!(message.contains("belongs to a cluster node"), "{message}");
     let message = refusal(&cluster.flags(2)).await;
-    assert!(
-        message.contains(&format!("{} is damaged at byte", segment.display())),
-        "{message}"
-    );
+    assert!(message.contains("log is missing"), "{message}");
     follow_advice(&message);
     cluster.ensure_ready().await;
     assert_eq!(cluster_status(&cluster, 2).await["node"], 4);
@@ -139,8 +140,8 @@ async fn checkpoint_is_exported_and_starts_no_server() {
     assert!(refusal(&export).await.contains("in use"));
 
     cluster.kill(0);
-    let format = fs::read_to_string(directory.join("FORMAT")).expect("a file");
-    fs::write(directory.join("FORMAT"), format + "checkpoint yes\n").expect("written");
+    let marked = DataDir::open(&directory).map(|it| it.set_property("checkpoint", "yes"));
+    marked.expect("a data directory").expect("written");
     let message = refusal(&cluster.flags(0)).await;
     assert!(message.contains("`trandb-server export`"), "{message}");
     assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));

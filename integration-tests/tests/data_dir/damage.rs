@@ -3,6 +3,7 @@
 use std::{fs, path::PathBuf, process::Command};
 
 use trandb_integration_tests::{process::run_to_exit, raw_http::Request};
+use trandb_processes::profile_dir;
 
 use super::{server::DurableServer, startup::refusal};
 
@@ -11,7 +12,7 @@ const WRITES: usize = 20;
 /// Returns a server that was killed after some writes, with the file and the offset of the value
 /// `number`.
 async fn killed_server(number: usize) -> (DurableServer, PathBuf, usize) {
-    let mut server = DurableServer::start(&["--shards", "1"]);
+    let mut server = DurableServer::start(&["--shards", "3"]);
     for number in 0..WRITES {
         let put = Request::put(format!("/keys/{number}"), format!("value {number:03}"));
         server.send(&put).await.assert_status(200);
@@ -32,9 +33,9 @@ async fn killed_server(number: usize) -> (DurableServer, PathBuf, usize) {
 #[tokio::test]
 async fn incomplete_end_is_dropped() {
     let (mut server, path, offset) = killed_server(WRITES - 1).await;
-    let file = fs::OpenOptions::new().write(true).open(path);
-    file.and_then(|file| file.set_len(offset as u64))
-        .expect("a writable file");
+    let mut bytes = fs::read(&path).expect("a readable file");
+    bytes[offset..].fill(0);
+    fs::write(&path, bytes).expect("a writable file");
     server.restart();
     let last = format!("/keys/{}", WRITES - 1);
     server.send(&Request::get(last)).await.assert_status(404);
@@ -75,25 +76,54 @@ async fn removed_directory_ends_the_server() {
     assert!(log.contains("Put the data directory back"), "{log}");
 }
 
+/// Runs the command that follows `words` in the message of a refused start. Returns its output.
+async fn follow_advice(server: &DurableServer, words: &str) -> String {
+    let message = refusal(&["--data-dir", server.directory().to_str().expect("UTF-8")]).await;
+    let (_, rest) = message.split_once(words).expect(&message);
+    let (command, _) = rest.split_once('`').expect(&message);
+    let mut shell = Command::new("sh");
+    let path = format!("{}:/usr/bin:/bin", profile_dir().display());
+    let output = shell.args(["-c", command]).env("PATH", path).output();
+    let output = output.expect("a shell");
+    assert!(output.status.success(), "{command}: {output:?}");
+    String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+async fn database_id(server: &DurableServer) -> String {
+    let overview = server.send(&Request::get("/cluster")).await;
+    let overview: serde_json::Value = serde_json::from_slice(&overview.body).expect("JSON");
+    overview["database"].as_str().expect("an id").to_owned()
+}
+
 #[tokio::test]
-async fn command_in_the_message_allows_a_new_start() {
-    for is_missing in [false, true] {
-        let (mut server, path, offset) = killed_server(0).await;
-        let mut bytes = fs::read(&path).expect("a readable file");
-        bytes[offset] ^= 1;
-        fs::write(&path, bytes).expect("a writable file");
-        for segment in server.segments().iter().filter(|_| is_missing) {
-            fs::remove_file(segment).expect("own files");
-        }
-        let message = refusal(&["--data-dir", server.directory().to_str().expect("UTF-8")]).await;
-        let (_, rest) = message.split_once("aside with `").expect(&message);
-        let (command, _) = rest.split_once('`').expect(&message);
-        let status = Command::new("sh").args(["-c", command]).status();
-        assert!(status.expect("a shell").success(), "{command}");
+async fn both_ways_out_allow_a_new_start() {
+    const CUT: usize = WRITES / 2;
+    for (advice, loses_format, keys_left) in [
+        ("aside with `", false, 0),
+        ("aside with `", true, 0),
+        ("instead, run `", false, CUT),
+        ("instead, run `", true, WRITES),
+    ] {
+        let (mut server, path, offset) = killed_server(CUT).await;
         server.restart();
-        server
-            .send(&Request::get("/keys/1"))
-            .await
-            .assert_status(404);
+        let id = database_id(&server).await;
+        server.stop().await;
+        if loses_format {
+            fs::remove_file(server.directory().join("FORMAT")).expect("own files");
+        } else {
+            let file = fs::OpenOptions::new().write(true).open(path);
+            file.and_then(|file| file.set_len(offset as u64))
+                .expect("a writable file");
+        }
+        let output = follow_advice(&server, advice).await;
+        assert!(keys_left == 0 || output.contains(&format!("{keys_left} keys are left")));
+
+        server.restart();
+        for number in 0..WRITES {
+            let found = server.send(&Request::get(format!("/keys/{number}"))).await;
+            found.assert_status(if number < keys_left { 200 } else { 404 });
+        }
+        // Mirrors and archives take another id for a loss of data.
+        assert_ne!(database_id(&server).await, id);
     }
 }

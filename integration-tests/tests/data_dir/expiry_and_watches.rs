@@ -5,6 +5,7 @@ use std::{fs, time::Duration};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use trandb_client::{ChangeOp, Client};
 use trandb_integration_tests::{cluster::TestCluster as _, eventually};
+use trandb_storage::DataDir;
 
 use super::server::DurableServer;
 
@@ -57,6 +58,12 @@ async fn deadlines_and_cursors_survive_a_crash() {
     assert!(ttl.expect("an expiry").seconds() < 3_600);
 }
 
+fn store_offset(server: &DurableServer, offset: &str) {
+    let directory = DataDir::open(server.directory()).expect("a data directory");
+    let stored = directory.set_property("clock-offset", offset);
+    stored.expect("writable");
+}
+
 /// The directory says that the wall clock was set back by half an hour under the previous process.
 #[tokio::test(flavor = "multi_thread")]
 async fn start_applies_the_stored_step_of_the_clock() {
@@ -65,9 +72,7 @@ async fn start_applies_the_stored_step_of_the_clock() {
     let put = client.put("key", "").ttl(Duration::from_hours(1));
     put.await.expect("written");
     server.kill();
-    let format = server.directory().join("FORMAT");
-    let text = fs::read_to_string(&format).expect("readable");
-    fs::write(&format, text + "clock-offset 1800000\n").expect("writable");
+    store_offset(&server, "1800000");
     server.restart();
     let found = client.get_with_ttl("key").await.expect("read");
     let left = found.and_then(|(_, ttl)| ttl).expect("an expiry");
@@ -85,7 +90,7 @@ async fn idle_server_stores_a_step_of_the_clock() {
     server.stop().await;
     let format = server.directory().join("FORMAT");
     let read = || fs::read_to_string(&format).expect("readable");
-    fs::write(&format, read() + STORED).expect("writable");
+    store_offset(&server, "-3600000");
     server.restart();
     eventually("the step is stored", async || !read().contains(STORED)).await;
 }

@@ -141,6 +141,13 @@ pub enum Command {
         /// The folder for the files; no file is replaced
         output: std::path::PathBuf,
     },
+    /// Keep what is left in the damaged data directory of a single server, so that the server starts again
+    ///
+    /// Acknowledged writes may be missing afterwards. The old files move into the directory's folder `damaged`.
+    Salvage {
+        /// The data directory
+        directory: std::path::PathBuf,
+    },
 }
 
 /// The settings of the server.

@@ -23,9 +23,11 @@ use trandb_http::connection;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
 use trandb_server::{http::Layers, load::load, testing::Testing};
 use trandb_startup::{
-    disk::{self, exit_on_failure},
+    disk::{self, Owner, exit_on_failure},
     export::export,
-    health_check, identity, signals,
+    health_check, identity,
+    salvage::salvage,
+    signals,
 };
 use trandb_storage::Fsync;
 use trandb_telemetry::logging;
@@ -53,6 +55,7 @@ pub(super) fn main() -> ExitCode {
             health_check::check_liveness(of_container.unwrap_or(config.listen))
         }
         (Some(Command::Export { directory, output }), _) => export(&directory, &output),
+        (Some(Command::Salvage { directory }), _) => salvage(&directory),
         (None, _) => run(config),
     };
     logging::flush();
@@ -192,8 +195,7 @@ async fn serve_on_disk(
             outcome_bytes(limits.memory_limit, count)
         })
     });
-    let refill = "then restore a backup with `trandb restore FILE`";
-    let mut opened = opened.map_err(|error| disk::with_remedy(error, path, refill))?;
+    let mut opened = opened.map_err(|error| disk::with_remedy(error, path, Owner::SingleServer))?;
     let journal = Arc::clone(opened.log().journal());
     tokio::spawn(exit_on_failure(journal));
     let clock = opened.resume_clock(wall_clock)?;

@@ -45,14 +45,28 @@ pub async fn exit_on_failure(journal: Arc<Journal>) {
 /// Returns a shell command that moves the content of the directory aside. The directory itself stays,
 /// since it may be a mount point.
 pub fn set_aside_command(directory: &Path) -> String {
-    let path = directory.display().to_string().replace('\'', r"'\''");
+    // The file may be the missing one.
     format!(
-        "(cd '{path}' && mkdir -p lost+found && mv FORMAT log snapshots $(mktemp -d lost+found/XXXXXX))"
+        "(cd {} && touch FORMAT && mkdir -p lost+found && mv FORMAT log snapshots $(mktemp -d lost+found/XXXXXX))",
+        quoted(directory)
     )
 }
 
-/// Adds the remedy to an error that reports lost data. `refill` says how the data comes back.
-pub fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyhow::Error {
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+}
+
+/// The kind of server whose data a directory holds.
+#[derive(Debug, Clone, Copy)]
+pub enum Owner {
+    /// A server without peers.
+    SingleServer,
+    /// A node of a cluster.
+    Node,
+}
+
+/// Adds the ways out to an error that reports lost data.
+pub fn with_remedy(error: anyhow::Error, directory: &Path, owner: Owner) -> anyhow::Error {
     let cause = match error.downcast_ref() {
         Some(LoadError::Disk(cause)) => Some(cause),
         _ => error.downcast_ref::<OpenError>(),
@@ -61,5 +75,13 @@ pub fn with_remedy(error: anyhow::Error, directory: &Path, refill: &str) -> anyh
         return error;
     }
     let command = set_aside_command(directory);
+    let refill = match owner {
+        Owner::Node => "the node then rebuilds itself from its peers".to_owned(),
+        Owner::SingleServer => format!(
+            "then restore a backup with `trandb restore FILE`. To start with what is left instead, run \
+             `trandb-server salvage {}`",
+            quoted(directory)
+        ),
+    };
     anyhow::anyhow!("{error:#}. Set the data aside with `{command}` and start again; {refill}")
 }

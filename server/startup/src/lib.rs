@@ -9,4 +9,5 @@ pub mod health_check;
 pub mod identity;
 pub mod node;
 pub mod readiness;
+pub mod salvage;
 pub mod signals;

@@ -19,7 +19,10 @@ use trandb_database::{
 use trandb_engine::LogTime;
 use trandb_storage::{DataDir, Fsync, JournalOptions};
 
-use crate::{conversion, disk};
+use crate::{
+    conversion,
+    disk::{self, Owner},
+};
 
 /// Loads the data directory of a node, and converts that of a single server first. Blocks this thread, which has
 /// nothing else to do yet.
@@ -29,13 +32,11 @@ pub fn open_node(
     node: &node::Config,
     (path, fsync): (&Path, Fsync),
 ) -> anyhow::Result<StoredNode> {
-    let rebuild = "the node then rebuilds itself from its peers";
-    let restore = "then restore a backup with `trandb restore FILE`";
     let directory = disk::open_directory(config, path)
-        .map_err(|error| disk::with_remedy(error, path, rebuild))?;
+        .map_err(|error| disk::with_remedy(error, path, Owner::Node))?;
     convert(&directory, config, limits, node)
-        .map_err(|error| disk::with_remedy(error, path, restore))?;
-    load(&directory, fsync, node).map_err(|error| disk::with_remedy(error, path, rebuild))
+        .map_err(|error| disk::with_remedy(error, path, Owner::SingleServer))?;
+    load(&directory, fsync, node).map_err(|error| disk::with_remedy(error, path, Owner::Node))
 }
 
 /// Converts the directory if it is a single server's.
@@ -126,9 +127,10 @@ pub fn exit_error(
             "{name} has survived a recovery, but the dead nodes have returned and run without it. Each side may \
              have writes that the other lacks, and both keep their data until you choose. The returned node may \
              also be an earlier survivor that you have given up. To keep this node's data, stop the nodes that \
-             have returned, delete the line `overtaken` from the file FORMAT in this data directory, and start this \
-             server before them. Give up this node's data only if those nodes have the data that you want, and \
-             `trandb cluster status` there shows a leader for every group: then {start_empty}"
+             have returned, delete the lines `overtaken` and `checksum` from the file FORMAT in this data \
+             directory, and start this server before them. Give up this node's data only if those nodes have the \
+             data that you want, and `trandb cluster status` there shows a leader for every group: then \
+             {start_empty}"
         ),
         ExitReason::UnsupportedProtocol(version) if version < SUPPORTED.oldest => anyhow!(
             "other nodes use protocol version {version}, and this release needs at least {}: first upgrade all nodes \

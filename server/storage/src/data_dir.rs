@@ -1,7 +1,6 @@
-//! The data directory: its lock, and the file `FORMAT`.
+//! The data directory: its lock, and its properties.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     fs::{self, File, TryLockError},
     io,
@@ -12,17 +11,12 @@ use std::{
 use crate::{
     OpenError,
     disk::{Disk, DiskFile, RESERVE_FILE, RealDisk, is_full, is_gone, read_all},
+    format_file::{self, FORMAT_FILE, FORMAT_TEMPORARY, Properties},
     private::{create_directory, explain},
     reserve::Reserve,
 };
 
-/// Latest format that this version reads, and the one that it writes.
-const FORMAT: u64 = 1;
-
 const LOCK_FILE: &str = "LOCK";
-pub(crate) const FORMAT_FILE: &str = "FORMAT";
-pub(crate) const FORMAT_TEMPORARY: &str = "FORMAT.new";
-const FORMAT_PREFIX: &str = "trandb data ";
 pub(crate) const FOLDERS: [&str; 2] = ["log", "snapshots"];
 pub(crate) const CHECKPOINTS_FOLDER: &str = "checkpoints";
 
@@ -30,7 +24,7 @@ pub(crate) const CHECKPOINTS_FOLDER: &str = "checkpoints";
 const CHECKPOINT_PROPERTY: &str = "checkpoint";
 
 /// The usual size of the file `FORMAT`.
-const FORMAT_BYTES: u64 = 64;
+const FORMAT_BYTES: u64 = 128;
 
 /// Files that may stand in a directory without data, beside hidden ones. `lost+found` is in the root of
 /// each ext4 volume.
@@ -39,6 +33,7 @@ const IGNORED: &[&str] = &[
     FORMAT_TEMPORARY,
     RESERVE_FILE,
     CHECKPOINTS_FOLDER,
+    DataDir::DAMAGED_FOLDER,
     "lost+found",
 ];
 
@@ -47,11 +42,12 @@ const IGNORED: &[&str] = &[
 ///
 /// ```text
 /// LOCK                    process id of the holder
-/// FORMAT                  `trandb data 1`, then lines `name value`
+/// FORMAT                  the format, a checksum, and the properties
 /// RESERVE                 space for snapshots on a full disk, without content
 /// log/<number>.segment    segments of the journal
 /// snapshots/<stream>-<position>.snapshot
 /// checkpoints/<number>/   earlier states of the directory
+/// damaged/<number>/       the files that a salvage has replaced
 /// ```
 #[derive(Clone)]
 pub struct DataDir {
@@ -60,7 +56,7 @@ pub struct DataDir {
 
 struct Inner {
     disk: Arc<dyn Disk>,
-    properties: Mutex<BTreeMap<String, String>>,
+    properties: Mutex<Properties>,
     reserve: Reserve,
     lock_identity: (u64, u64),
     /// Locked while it is open.
@@ -70,6 +66,12 @@ struct Inner {
 }
 
 impl DataDir {
+    /// The folder for the files that a salvage replaces.
+    pub const DAMAGED_FOLDER: &str = "damaged";
+
+    /// The files and folders that hold the data.
+    pub const CONTENTS: [&str; 3] = [FORMAT_FILE, FOLDERS[0], FOLDERS[1]];
+
     /// Opens a data directory, or creates one. An existing folder must hold TranDB's data, or be
     /// empty but for hidden files. Blocks for the disk.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
@@ -79,6 +81,24 @@ impl DataDir {
     /// Like [`open`](Self::open), but a folder without data may hold `own_paths`: other files and
     /// directories of this process, such as its backups.
     pub fn open_beside(path: &Path, own_paths: &[&Path]) -> Result<Self, OpenError> {
+        Self::load_path(path, own_paths).and_then(Self::refuse_damage)
+    }
+
+    /// Like [`open`](Self::open), but returns the damage of `FORMAT` beside the directory, which then has no properties.
+    pub fn open_damaged(path: &Path) -> Result<(Self, Option<OpenError>), OpenError> {
+        Self::load_path(path, &[])
+    }
+
+    /// Opens the data directory on any disk, e.g. a simulated one.
+    pub fn on_disk(disk: Arc<dyn Disk>) -> Result<Self, OpenError> {
+        Self::load(disk, |_| false, None).and_then(Self::refuse_damage)
+    }
+
+    fn refuse_damage((directory, damage): (Self, Option<OpenError>)) -> Result<Self, OpenError> {
+        damage.map_or(Ok(directory), Err)
+    }
+
+    fn load_path(path: &Path, own_paths: &[&Path]) -> Result<(Self, Option<OpenError>), OpenError> {
         create_directory(path)?;
         let root_lock = lock_root(path)?;
         let is_own = |entry: &str| own_paths.iter().any(|own| holds(&path.join(entry), own));
@@ -92,26 +112,23 @@ impl DataDir {
         })
     }
 
-    /// Opens the data directory on any disk, e.g. a simulated one.
-    pub fn on_disk(disk: Arc<dyn Disk>) -> Result<Self, OpenError> {
-        Self::load(disk, |_| false, None)
-    }
-
     fn load(
         disk: Arc<dyn Disk>,
         is_own: impl Fn(&str) -> bool,
         root_lock: Option<File>,
-    ) -> Result<Self, OpenError> {
+    ) -> Result<(Self, Option<OpenError>), OpenError> {
         let entries = disk.list("");
         let entries = entries.map_err(|e| OpenError::io("list", disk.path(""), e))?;
-        let has_data = entries.iter().any(|entry| entry == FORMAT_FILE);
+        let has_format = entries.iter().any(|entry| entry == FORMAT_FILE);
+        let segments = disk.list("log").unwrap_or_default();
+        let has_log = segments.iter().any(|name| name.ends_with(".segment"));
         let is_ignored = |name: &str| {
             name.starts_with('.')
                 || IGNORED.contains(&name)
                 || (!FOLDERS.contains(&name) && is_own(name))
         };
         let other = entries.iter().find(|name| !is_ignored(name));
-        if let Some(entry) = other.filter(|_| !has_data) {
+        if let Some(entry) = other.filter(|_| !has_format && !has_log) {
             return Err(OpenError::NotEmpty {
                 path: disk.path(""),
                 entry: entry.clone(),
@@ -123,15 +140,14 @@ impl DataDir {
             lock_identity.map_err(|e| OpenError::io("lock", disk.path(LOCK_FILE), e))?;
         let reserve = Reserve::open(Arc::clone(&disk));
         let reserve = reserve.map_err(|e| OpenError::io("open", disk.path(RESERVE_FILE), e))?;
-        let properties = if has_data {
-            read_format(&*disk)?
-        } else {
-            BTreeMap::new()
-        };
-        if !has_data {
-            let written = write_format(&*disk, &properties);
+        if !has_format && !has_log {
+            let written = format_file::write(&*disk, "", &Properties::new());
             written.map_err(|e| OpenError::io("write", disk.path(FORMAT_FILE), e))?;
         }
+        let (properties, damage) = match format_file::read(&*disk, has_log) {
+            Ok(properties) => (properties, None),
+            Err(error) => (Properties::new(), Some(error.into_damage()?)),
+        };
         for folder in FOLDERS {
             // A killed process may have left names that a crash of the machine would undo.
             let created = disk.create_dir(folder).and_then(|()| disk.sync_dir(folder));
@@ -139,16 +155,15 @@ impl DataDir {
         }
         let synced = disk.sync_dir("");
         synced.map_err(|e| OpenError::io("sync", disk.path(""), e))?;
-        Ok(Self {
-            inner: Arc::new(Inner {
-                disk,
-                properties: Mutex::new(properties),
-                reserve,
-                lock_identity,
-                _lock: lock,
-                _root_lock: root_lock,
-            }),
-        })
+        let inner = Arc::new(Inner {
+            disk,
+            properties: Mutex::new(properties),
+            reserve,
+            lock_identity,
+            _lock: lock,
+            _root_lock: root_lock,
+        });
+        Ok((Self { inner }, damage))
     }
 
     /// Returns the path, for messages.
@@ -166,14 +181,14 @@ impl DataDir {
         self.property(CHECKPOINT_PROPERTY).is_some()
     }
 
-    /// The content of the file `FORMAT` in a checkpoint of this directory.
-    pub(crate) fn format_of_checkpoint(&self) -> String {
+    /// The properties of a checkpoint of this directory.
+    pub(crate) fn properties_of_checkpoint(&self) -> Properties {
         let mut properties = self.properties().clone();
         properties.insert(CHECKPOINT_PROPERTY.to_owned(), "yes".to_owned());
-        format_text(&properties)
+        properties
     }
 
-    /// Stores a property durably. A name is one word, a value one line. Blocks for the disk.
+    /// Stores a property durably. A name has small letters and hyphens, and a value is one line. Blocks for the disk.
     pub fn set_property(&self, name: &str, value: &str) -> io::Result<()> {
         self.change_properties(&[(name, Some(value))])
     }
@@ -184,7 +199,7 @@ impl DataDir {
         let mut changed = properties.clone();
         for &(name, value) in changes {
             let has_lines = value.is_some_and(|value| value.contains('\n'));
-            if name.is_empty() || name.contains(char::is_whitespace) || has_lines {
+            if !format_file::is_name(name) || has_lines {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
             match value {
@@ -196,7 +211,7 @@ impl DataDir {
             // A start on a full disk may have no space for the file.
             return Ok(());
         }
-        let write = || write_format(&*self.inner.disk, &changed);
+        let write = || format_file::write(&*self.inner.disk, "", &changed);
         self.reserve().lend_to(FORMAT_BYTES, write)?;
         *properties = changed;
         Ok(())
@@ -235,7 +250,7 @@ impl DataDir {
         &self.inner.disk
     }
 
-    fn properties(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
+    fn properties(&self) -> std::sync::MutexGuard<'_, Properties> {
         let properties = self.inner.properties.lock();
         properties.unwrap_or_else(PoisonError::into_inner)
     }
@@ -309,52 +324,4 @@ fn holds(entry: &Path, path: &Path) -> bool {
     };
     path.ancestors()
         .any(|part| is_copy_of(part) == Some(true) && folder_of(part).as_ref() == Some(&folder))
-}
-
-fn read_format(disk: &dyn Disk) -> Result<BTreeMap<String, String>, OpenError> {
-    let path = || disk.path(FORMAT_FILE);
-    let bytes = disk.open(FORMAT_FILE).and_then(|file| read_all(&*file));
-    let bytes = bytes.map_err(|e| OpenError::io("read", path(), e))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let mut lines = text.lines();
-    let format = lines
-        .next()
-        .and_then(|line| line.strip_prefix(FORMAT_PREFIX));
-    match format.and_then(|format| format.parse::<u64>().ok()) {
-        Some(FORMAT) => {}
-        Some(found) if found > FORMAT => {
-            return Err(OpenError::NewerFormat {
-                path: disk.path(""),
-                found,
-                known: FORMAT,
-            });
-        }
-        _ => {
-            return Err(OpenError::Damaged {
-                path: path(),
-                offset: 0,
-                detail: format!("it does not begin with `{FORMAT_PREFIX}{FORMAT}`"),
-            });
-        }
-    }
-    let properties = lines.filter_map(|line| line.split_once(' '));
-    Ok(properties
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect())
-}
-
-fn format_text(properties: &BTreeMap<String, String>) -> String {
-    let mut text = format!("{FORMAT_PREFIX}{FORMAT}\n");
-    for (name, value) in properties {
-        text.extend([name, " ", value, "\n"]);
-    }
-    text
-}
-
-fn write_format(disk: &dyn Disk, properties: &BTreeMap<String, String>) -> io::Result<()> {
-    let file = disk.create(FORMAT_TEMPORARY)?;
-    file.write_at(0, format_text(properties).as_bytes())?;
-    file.sync_data()?;
-    disk.rename(FORMAT_TEMPORARY, FORMAT_FILE)?;
-    disk.sync_dir("")
 }

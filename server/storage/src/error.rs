@@ -101,10 +101,10 @@ pub enum OpenError {
         /// A description of the damage.
         detail: String,
     },
-    /// A file that other files refer to is absent.
+    /// A file that other files refer to is absent, or the end of the log is.
     #[error("{path} is missing: {detail}")]
     Missing {
-        /// The file, or the folder that should hold it.
+        /// The file, or the part of the log.
         path: String,
         /// Why it must exist.
         detail: String,
@@ -125,6 +125,15 @@ impl OpenError {
     /// Whether stored data is lost. The message then names no remedy, which depends on the other copies.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+    }
+
+    /// Returns the error as a value if it is [damage](Self::is_damage), and fails with it otherwise.
+    pub(crate) fn into_damage(self) -> Result<Self, Self> {
+        if self.is_damage() {
+            Ok(self)
+        } else {
+            Err(self)
+        }
     }
 
     pub(crate) fn io(action: &'static str, path: String, cause: io::Error) -> Self {

@@ -29,6 +29,7 @@
 mod data_dir;
 pub mod disk;
 mod error;
+mod format_file;
 mod ids;
 mod journal;
 mod owner;
@@ -41,6 +42,6 @@ pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
 pub use ids::{Position, StreamId};
 pub use journal::{
     Checkpoint, DiskState, Fsync, Journal, JournalDriver, JournalOptions, JournalStats, Record,
-    Recovery, Reservation, SnapshotWriter,
+    Recovery, Remains, Reservation, SnapshotWriter,
 };
 pub use snapshot::SnapshotReader;

@@ -138,15 +138,17 @@ fn recovered_groups_survive_a_power_cut() {
 
 #[test]
 fn damaged_node_joins_as_a_new_one() {
-    let outcome = passing(&Plan {
-        disks: Some(DiskPlan {
-            rot: true,
-            ..DiskPlan::default()
-        }),
-        faults: vec![(3_500, Fault::CrashLeader { back_ms: 100 })],
-        ..Plan::fault_free(1)
-    });
-    assert_eq!((outcome.counts.damaged, outcome.counts.members), (1, 4));
+    for seed in [1, 2] {
+        let outcome = passing(&Plan {
+            disks: Some(DiskPlan {
+                rot: true,
+                ..DiskPlan::default()
+            }),
+            faults: vec![(3_500, Fault::CrashLeader { back_ms: 100 })],
+            ..Plan::fault_free(seed)
+        });
+        assert_eq!((outcome.counts.damaged, outcome.counts.members), (1, 4));
+    }
 }
 
 /// Three nodes, whose clients also take locks and repeat transactions.

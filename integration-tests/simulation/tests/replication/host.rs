@@ -126,7 +126,9 @@ async fn load_disk(
         if let Some((_, operation)) = cut_at {
             disk.crash_at(operation);
         }
-        if disks.rot {
+        if disks.rot && plan.seed.is_multiple_of(2) {
+            remove_end_of_log(&disk);
+        } else if disks.rot {
             flip_bit_of_snapshot(&disk, &mut fastrand::Rng::with_seed(seed));
         }
         let config = config(host, process, plan, &world.lock());
@@ -140,6 +142,13 @@ async fn load_disk(
             Err(_) if cut_at.is_some() => std::future::pending().await,
             loaded => return Ok((first, Some(loaded?))),
         }
+    }
+}
+
+/// Removes the current segment and the empty one after it, as an interrupted copy does.
+fn remove_end_of_log(disk: &SimulatedDisk) {
+    for name in disk.list("log").unwrap_or_default().iter().rev().take(2) {
+        disk.remove(&format!("log/{name}")).expect("listed");
     }
 }
 

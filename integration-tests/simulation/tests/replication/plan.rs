@@ -209,6 +209,6 @@ pub(crate) struct DiskPlan {
     pub(crate) cuts_ms: Vec<u64>,
     /// A host, and the operation of its disk during which all hosts lose their power.
     pub(crate) cut_at_operation: Option<(usize, u64)>,
-    /// Whether a bit of a snapshot file flips before each restart.
+    /// Whether a file is damaged before each restart: a snapshot with an odd seed, and the log with an even one.
     pub(crate) rot: bool,
 }

@@ -55,7 +55,7 @@ impl DurableClock {
         let stored = directory.property(OFFSET);
         let offset = stored.map_or(Ok(0), |text| text.parse()).with_context(|| {
             let path = directory.path();
-            format!("the line `{OFFSET}` of {path}/FORMAT has no valid number: delete that line")
+            format!("the line `{OFFSET}` of {path}/FORMAT has no valid number")
         })?;
         let now = LogTime(wall_clock().saturating_add_signed(offset));
         Ok(Self {

@@ -16,6 +16,7 @@
 mod clock;
 mod record;
 mod recovery;
+mod salvage;
 mod snapshots;
 mod sync_waiters;
 mod tail;
@@ -35,6 +36,7 @@ pub use self::{
         OpenedShards, PARTITIONS_PROPERTY, open, open_directory, open_unconverted,
         stored_partitioning,
     },
+    salvage::salvage,
     snapshots::SnapshotTask,
 };
 use self::{record::Record, sync_waiters::SyncWaiters};

@@ -23,7 +23,7 @@ use trandb_storage::{
 use super::{DurableClock, ShardLog, record::Record};
 
 /// The property of a data directory that holds the number of shards.
-const SHARDS: &str = DataDir::SINGLE_SERVER_PROPERTY;
+pub(super) const SHARDS: &str = DataDir::SINGLE_SERVER_PROPERTY;
 
 /// The property of a single server's directory that holds the patterns of its partitions, if it has any.
 pub const PARTITIONS_PROPERTY: &str = "partitions";
@@ -143,10 +143,10 @@ pub fn open_unconverted(
 
 /// The streams that hold shards.
 #[derive(Clone, Copy)]
-struct Streams {
-    count: NonZeroU16,
+pub(super) struct Streams {
+    pub(super) count: NonZeroU16,
     /// Whether a later stream is skipped. Otherwise it is an error.
-    skips_others: bool,
+    pub(super) skips_others: bool,
 }
 
 impl Streams {
@@ -257,7 +257,7 @@ fn shard_count(directory: &DataDir, layout: Layout) -> anyhow::Result<NonZeroU16
 
 /// Rebuilds the shards from their snapshots and the records after them. A shard without any record
 /// is `None`.
-fn load(mut recovery: Recovery, streams: Streams) -> anyhow::Result<Vec<Option<Shard>>> {
+pub(super) fn load(mut recovery: Recovery, streams: Streams) -> anyhow::Result<Vec<Option<Shard>>> {
     let (progress, count) = (Progress::start(), streams.count);
     let threads = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     let threads = threads.min(count.into());

@@ -51,6 +51,7 @@ struct State {
     reserve_bytes: u64,
     stalled: bool,
     failing_sync: Option<u64>,
+    links_report_errors: bool,
 }
 
 type FileId = u64;
@@ -91,6 +92,7 @@ impl SimulatedDisk {
             reserve_bytes: 0,
             stalled: false,
             failing_sync: None,
+            links_report_errors: false,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -173,6 +175,11 @@ impl SimulatedDisk {
     /// and later syncs of the file succeed without writing it.
     pub fn fail_sync_after(&self, successes: u64) {
         self.lock().failing_sync = Some(successes);
+    }
+
+    /// Lets each hard link report an error although it is made, as NFS may.
+    pub fn let_links_report_errors(&self) {
+        self.lock().links_report_errors = true;
     }
 
     /// Inverts a bit of a file, durably.
@@ -261,6 +268,20 @@ impl State {
         self.count()
     }
 
+    fn count_names(&self, id: FileId) -> usize {
+        let all = self.folders.values().flat_map(|it| it.entries.values());
+        all.filter(|it| **it == id).count()
+    }
+
+    /// Frees the space of a file that is about to lose a name.
+    fn free_unless_shared(&mut self, id: FileId) {
+        if self.count_names(id) == 1 {
+            self.free_bytes = self
+                .free_bytes
+                .saturating_add(self.files[&id].cache.len() as u64);
+        }
+    }
+
     fn used_up(&mut self, bytes: u64) -> io::Result<()> {
         let left = self.free_bytes.checked_sub(bytes);
         self.free_bytes = left.ok_or(io::ErrorKind::StorageFull)?;
@@ -342,6 +363,11 @@ impl Disk for SimulatedDisk {
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.lock();
         state.running(state.boot)?;
+        if let Ok(shared) = state.find(name)
+            && state.count_names(shared) > 1
+        {
+            state.files.insert(shared, Content::default());
+        }
         let id = state.next_file;
         state.next_file += 1;
         state.files.insert(id, Content::default());
@@ -363,6 +389,9 @@ impl Disk for SimulatedDisk {
         let mut state = self.lock();
         state.running(state.boot)?;
         let id = state.find(from)?;
+        if let Ok(replaced) = state.find(to) {
+            state.free_unless_shared(replaced);
+        }
         let ((folder, from), (_, to)) = (split(from), split(to));
         state.change(folder, |entries| {
             entries.remove(from);
@@ -377,17 +406,18 @@ impl Disk for SimulatedDisk {
         let (folder, name) = split(to);
         state.change(folder, |entries| {
             entries.insert(name.to_owned(), id);
-        })
+        })?;
+        if state.links_report_errors {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.lock();
         state.running(state.boot)?;
         let id = state.find(name)?;
-        let all = state.folders.values().flat_map(|it| it.entries.values());
-        if all.filter(|it| **it == id).count() == 1 {
-            state.free_bytes += state.files[&id].cache.len() as u64;
-        }
+        state.free_unless_shared(id);
         let (folder, name) = split(name);
         state.change(folder, |entries| {
             entries.remove(name);

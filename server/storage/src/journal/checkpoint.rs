@@ -5,21 +5,22 @@
 use std::{io, sync::Arc};
 
 use super::{
+    extent::{LAST_SEGMENT, LOG_END},
     reader::segment_name,
     shared::{Shared, lock},
 };
 use crate::{
     StreamId,
-    data_dir::{CHECKPOINTS_FOLDER, FOLDERS, FORMAT_FILE, FORMAT_TEMPORARY},
+    data_dir::{CHECKPOINTS_FOLDER, FOLDERS},
     disk::{Disk, DiskFile, SYNC_BYTES, is_gone},
+    format_file::{self, FORMAT_FILE, Properties},
     snapshot::snapshot_name,
 };
 
 /// The files of a directory at one moment. The journal goes on, but reuses no segment while this value exists.
 pub struct Checkpoint {
     shared: Arc<Shared>,
-    /// The content of its file `FORMAT`.
-    format: String,
+    properties: Properties,
     parts: Vec<Part>,
 }
 
@@ -43,7 +44,7 @@ impl Checkpoint {
         lock(&shared.segments).readers += 1;
         let mut checkpoint = Self {
             shared: Arc::clone(shared),
-            format: shared.directory.format_of_checkpoint(),
+            properties: shared.directory.properties_of_checkpoint(),
             parts: Vec::new(),
         };
         let (disk, parts) = (shared.disk(), &mut checkpoint.parts);
@@ -65,6 +66,12 @@ impl Checkpoint {
             parts.extend(open_snapshot(shared, stream)?);
         }
         parts.push(Part::of_segment(log.segment.name(), log.offset as u64));
+        let extent = [
+            (LAST_SEGMENT, log.segment.header.number),
+            (LOG_END, log.durable),
+        ];
+        let extent = extent.map(|(name, bound)| (name.to_owned(), bound.to_string()));
+        checkpoint.properties.extend(extent);
         drop(log);
 
         for name in full.into_iter().map(segment_name) {
@@ -93,14 +100,8 @@ impl Checkpoint {
             disk.sync_dir(&format!("{folder}/{inner}"))?;
         }
         // Without this file no server opens the folder.
-        let format = disk.create(&format!("{folder}/{FORMAT_TEMPORARY}"))?;
-        format.write_at(0, self.format.as_bytes())?;
-        format.sync_data()?;
-        disk.rename(
-            &format!("{folder}/{FORMAT_TEMPORARY}"),
-            &format!("{folder}/{FORMAT_FILE}"),
-        )?;
-        for outer in [folder.as_str(), CHECKPOINTS_FOLDER, ""] {
+        format_file::write(disk, &folder, &self.properties)?;
+        for outer in [CHECKPOINTS_FOLDER, ""] {
             disk.sync_dir(outer)?;
         }
         Ok(disk.path(&folder))
@@ -153,7 +154,11 @@ impl Part {
             Some(file) => file,
             None => &disk.open(&self.name)?,
         };
-        let target = disk.create(&format!("{folder}/{}", self.name))?;
+        // On NFS a link may exist although its call has failed. Writing to it would destroy the snapshot.
+        let name = format!("{folder}/{}", self.name);
+        disk.remove(&name)
+            .or_else(|e| if is_gone(&e) { Ok(()) } else { Err(e) })?;
+        let target = disk.create(&name)?;
         let bytes = usize::try_from(self.bytes).map_err(io::Error::other)?;
         // A segment keeps its size, and has zeros after its last frame.
         target.write_at(source.size()?.saturating_sub(1), &[0])?;

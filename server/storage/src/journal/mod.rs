@@ -14,10 +14,13 @@ use crate::{
 
 mod calls;
 mod checkpoint;
+mod extent;
 mod format;
 mod log;
 mod reader;
 mod recovery;
+mod remains;
+mod scan;
 mod segments;
 mod shared;
 mod snapshot_writer;
@@ -25,6 +28,7 @@ mod streams;
 
 pub use checkpoint::Checkpoint;
 pub use recovery::{Record, Recovery};
+pub use remains::Remains;
 pub use snapshot_writer::SnapshotWriter;
 
 /// When the journal calls `fdatasync`.
@@ -66,7 +70,7 @@ pub enum DiskState {
 pub struct JournalOptions {
     /// When records are synced.
     pub fsync: Fsync,
-    /// Size of a segment file.
+    /// Size of a segment file. It must stay the same for a directory, since a shorter file counts as damaged.
     pub segment_bytes: u64,
     /// Length of the log beyond which snapshots become due. The size of the latest snapshots
     /// replaces it where that is larger.
@@ -83,6 +87,14 @@ impl Default for JournalOptions {
             log_bytes: 48 << 20,
             driver: JournalDriver::default(),
         }
+    }
+}
+
+impl JournalOptions {
+    fn clamped_segment_bytes(&self) -> usize {
+        /// Below this size a segment might have no room for a record beside the streams' table.
+        const MIN: u64 = 1024;
+        usize::try_from(self.segment_bytes.clamp(MIN, u32::MAX.into())).expect("a u32 fits")
     }
 }
 
@@ -349,7 +361,7 @@ impl Journal {
         self.shared.stats()
     }
 
-    /// Writes and syncs all records, and marks a clean end. Records appended later are dropped.
+    /// Writes and syncs all records, and records the end of the log. Records appended later are dropped.
     pub async fn close(&self) -> Result<(), JournalFailed> {
         if self.shared.options.driver == JournalDriver::Owner {
             return self.shared.finish();

@@ -19,6 +19,8 @@ pub(super) fn segment_name(number: u64) -> String {
 /// A cursor over the records of the log.
 pub(super) struct Reader {
     disk: Arc<dyn Disk>,
+    /// The size with which each segment was allocated.
+    segment_bytes: usize,
     /// Numbers of the segments that are still to be read, latest first.
     unread: Vec<u64>,
     segment: Option<Segment>,
@@ -67,7 +69,8 @@ pub(super) struct UsedSegment {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UnusedSegment {
     pub(super) header: SegmentHeader,
-    pub(super) clean: bool,
+    /// The length of an unfinished write after the header.
+    pub(super) stray_bytes: usize,
 }
 
 /// A record. [`Reader::content`] returns its content.
@@ -80,10 +83,11 @@ pub(super) struct RecordInfo {
 
 impl Reader {
     /// Reads the segments with these numbers, in ascending order.
-    pub(super) fn new(disk: Arc<dyn Disk>, mut numbers: Vec<u64>) -> Self {
+    pub(super) fn new(disk: Arc<dyn Disk>, mut numbers: Vec<u64>, segment_bytes: usize) -> Self {
         numbers.reverse();
         Self {
             disk,
+            segment_bytes,
             unread: numbers,
             segment: None,
             bytes: Vec::new(),
@@ -99,11 +103,11 @@ impl Reader {
         }
     }
 
-    /// Reads the segments that another reader has found to be in use, up to the end that it found.
-    pub(super) fn again(disk: Arc<dyn Disk>, used: &[UsedSegment]) -> Self {
-        let numbers = used.iter().map(|segment| segment.header.number);
-        let mut reader = Self::new(disk, numbers.collect());
-        reader.stop = used.last().map(|last| (last.header.number, last.end));
+    /// Returns a reader of the segments that this one has found to be in use, up to the end that it has found.
+    pub(super) fn again(&self) -> Self {
+        let numbers = self.used.iter().map(|it| it.header.number).collect();
+        let mut reader = Self::new(Arc::clone(&self.disk), numbers, self.segment_bytes);
+        reader.stop = self.used.last().map(|last| (last.header.number, last.end));
         reader
     }
 
@@ -179,8 +183,9 @@ impl Reader {
         })?;
         if let Some((stop, offset)) = self.stop
             && stop == number
+            && let Some(later) = bytes.get_mut(offset..)
         {
-            bytes.truncate(offset);
+            later.fill(0);
         }
         let header = SegmentHeader::decode(&bytes).filter(|header| header.number == number);
         Ok(Segment {
@@ -245,21 +250,28 @@ impl Reader {
         Ok(())
     }
 
-    /// Checks that what follows the last frame of a segment was never durable.
+    /// Checks that a segment is complete, and that the bytes after its last frame were never durable.
     fn end_segment(&mut self, segment: &Segment) -> Result<(), OpenError> {
         let (header, offset) = (segment.header, segment.offset);
+        if segment.bytes.len() < self.segment_bytes {
+            let detail = format!("it ends there, but had {} bytes", self.segment_bytes);
+            return Err(self.damaged(header.number, segment.bytes.len(), &detail));
+        }
         if segment.has_synced_frame_after_end() {
             return Err(self.damaged(header.number, offset, "valid data follows"));
         }
-        let clean = segment.written_bytes() <= offset;
+        let stray_bytes = segment.written_bytes().saturating_sub(offset);
         if offset > SEGMENT_HEADER {
             let used = self.used.last_mut().expect("it has a frame");
-            (used.end, used.clean) = (offset, clean);
+            (used.end, used.clean) = (offset, stray_bytes == 0);
             self.unsynced = segment.bytes[segment.synced..offset].to_vec();
         } else if self.used.is_empty() && header.number > 1 {
             return Err(self.damaged(header.number, offset, "its first frame is invalid"));
         } else {
-            self.unused.push(UnusedSegment { header, clean });
+            self.unused.push(UnusedSegment {
+                header,
+                stray_bytes,
+            });
         }
         Ok(())
     }

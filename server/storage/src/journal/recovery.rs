@@ -1,31 +1,24 @@
-//! Opens a journal: finds the end of the log, checks it against the snapshots, and returns what both
-//! hold.
+//! Opens an undamaged journal: returns what its snapshots and its log hold, and continues the log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     JournalOptions,
     calls::Calls,
+    extent::{self, LAST_SEGMENT, LOG, LOG_BEGUN},
     format::SEGMENT_HEADER,
     log::{Log, OpenSegment},
     reader::{Reader, UnusedSegment, UsedSegment, segment_name},
+    scan::Scan,
     segments::{FullSegment, Segments, allocate},
     shared::{Shared, lock},
-    streams::Streams,
 };
 use crate::{
     DataDir, OpenError, Position, SnapshotReader, StreamId,
     disk::{Disk, is_full},
-    snapshot::{self, remove_temporary, snapshot_name},
+    format_file::FORMAT_FILE,
+    snapshot,
 };
-
-/// Below this size a segment might have no room for a record beside the streams' table.
-const SEGMENT_BYTES_MIN: u64 = 1024;
-
-/// The property of a directory whose log has a durable segment. Without it all segments could be lost
-/// unnoticed.
-const LOG: &str = "log";
-const LOG_BEGUN: &str = "begun";
 
 /// A record, as it was appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,36 +86,29 @@ pub(super) fn open(
     options: JournalOptions,
 ) -> Result<(Arc<Shared>, Recovery), OpenError> {
     let disk = directory.disk();
-    let segment_bytes = options
-        .segment_bytes
-        .clamp(SEGMENT_BYTES_MIN, u32::MAX.into());
-    let segment_bytes = usize::try_from(segment_bytes).expect("a u32 fits");
-
-    let mut snapshots = snapshot::find_latest(&**disk)?;
-    let numbers = find_segments(&**disk)?;
-    if numbers.is_empty() && directory.property(LOG).is_some() {
-        return Err(OpenError::Missing {
-            path: disk.path("log/*.segment"),
-            detail: "the directory has held data before".to_owned(),
-        });
+    let segment_bytes = options.clamped_segment_bytes();
+    let scan = Scan::run(directory, segment_bytes)?;
+    scan.defect.map_or(Ok(()), Err)?;
+    let (reader, log_start) = (scan.reader, scan.log_start);
+    let (mut streams, mut snapshots) = (scan.streams, scan.snapshots);
+    let ended = snapshots.extract_if(.., |id, (position, _)| *position < streams.released(*id));
+    for (id, (position, _)) in ended.collect::<Vec<_>>() {
+        snapshot::remove(&**disk, id, position)?;
     }
-    let mut reader = Reader::new(Arc::clone(disk), numbers);
-    let mut streams = Streams::default();
-    while let Some(record) = reader.next_record()? {
-        streams.add_record(record.stream, record.begin, record.end);
+    for (id, (position, _)) in &snapshots {
+        streams.release(*id, *position, true);
     }
-    let end = reader.boundary();
-    let table = reader.table.as_deref();
-    let log_start = table.map_or(0, |table| streams.load_table(table, end));
-    check_start(&**disk, &reader, log_start)?;
-    match_snapshots(&**disk, &mut snapshots, &mut streams, end)?;
 
     let (log, mut segments) = continue_log(directory, &reader, segment_bytes)?;
+    directory
+        .set_property(LOG, LOG_BEGUN)
+        .and_then(|()| extent::record(directory, LAST_SEGMENT, segments.next_number - 1))
+        .map_err(|e| OpenError::io("write", disk.path(FORMAT_FILE), e))?;
     segments.log_start = log_start;
     segments.readers = 1;
     segments.data_bytes_peak = snapshots.values().map(|(_, bytes)| bytes).sum();
     let recovery = Recovery {
-        reader: Reader::again(Arc::clone(disk), &reader.used),
+        reader: reader.again(),
         snapshots: snapshots.iter().map(|(id, (at, _))| (*id, *at)).collect(),
         released: streams.iter().map(|(id, s)| (id, s.released)).collect(),
         log_start,
@@ -139,73 +125,7 @@ pub(super) fn open(
         )),
     };
     recovery.shared.start()?;
-    if directory.property(LOG).is_none() {
-        let noted = directory.set_property(LOG, LOG_BEGUN);
-        noted.map_err(|e| OpenError::io("write", disk.path("FORMAT"), e))?;
-    }
     Ok((Arc::clone(&recovery.shared), recovery))
-}
-
-/// Returns the numbers from the oldest to the latest segment, and deletes unfinished ones.
-fn find_segments(disk: &dyn Disk) -> Result<Vec<u64>, OpenError> {
-    let mut numbers = Vec::new();
-    for name in remove_temporary(disk, "log")? {
-        let number = name.strip_suffix(".segment").and_then(|n| n.parse().ok());
-        numbers.extend(number.filter(|number| segment_name(*number) == format!("log/{name}")));
-    }
-    numbers.sort_unstable();
-    Ok(match (numbers.first(), numbers.last()) {
-        (Some(first), Some(last)) => (*first..=*last).collect(),
-        _ => Vec::new(),
-    })
-}
-
-/// Checks that no segment was lost that the streams still need.
-fn check_start(disk: &dyn Disk, reader: &Reader, log_start: u64) -> Result<(), OpenError> {
-    match reader.used.first() {
-        Some(oldest) if oldest.position > log_start => Err(OpenError::Missing {
-            path: disk.path(&segment_name(oldest.header.number - 1)),
-            detail: "it holds records that are in no snapshot".to_owned(),
-        }),
-        _ => Ok(()),
-    }
-}
-
-/// Checks that the snapshots are those that the log builds on, and releases the records in them.
-fn match_snapshots(
-    disk: &dyn Disk,
-    snapshots: &mut BTreeMap<StreamId, (u64, u64)>,
-    streams: &mut Streams,
-    end: u64,
-) -> Result<(), OpenError> {
-    for (id, stream) in streams.iter() {
-        let latest = snapshots.get(&id).map(|(position, _)| *position);
-        if stream.has_snapshot && latest.is_none_or(|latest| latest < stream.released) {
-            return Err(OpenError::Missing {
-                path: disk.path(&snapshot_name(id, stream.released)),
-                detail: "the log does not hold the records that are in it".to_owned(),
-            });
-        }
-    }
-    for (id, (position, _)) in snapshots.iter() {
-        if *position > end {
-            return Err(OpenError::Missing {
-                path: disk.path("log"),
-                detail: format!(
-                    "its records end at {end}, before the snapshot {}",
-                    snapshot_name(*id, *position)
-                ),
-            });
-        }
-    }
-    let ended = snapshots.extract_if(.., |id, (position, _)| *position < streams.released(*id));
-    for (id, (position, _)) in ended.collect::<Vec<_>>() {
-        snapshot::remove(disk, id, position)?;
-    }
-    for (id, (position, _)) in snapshots {
-        streams.release(*id, *position, true);
-    }
-    Ok(())
 }
 
 /// Makes the end of the log durable, and prepares the segment in which it goes on.
@@ -216,8 +136,9 @@ fn continue_log(
 ) -> Result<(Log, Segments), OpenError> {
     let disk = &**directory.disk();
     let end = reader.boundary();
+    let spare = reader.unused.iter().map(|unused| open_unused(disk, unused));
     let mut segments = Segments {
-        spare: take_unused(disk, &reader.unused)?.into(),
+        spare: spare.collect::<Result<_, _>>()?,
         next_number: 1,
         position: end,
         ..Segments::default()
@@ -291,21 +212,16 @@ fn sync_end(
     open().map_err(|e| OpenError::io("sync", disk.path(&name), e))
 }
 
-/// Opens the empty segments after the end of the log. Deletes those that an unfinished write has
-/// touched, and all after them: the latest first, so that a crash leaves no gap.
-fn take_unused(disk: &dyn Disk, unused: &[UnusedSegment]) -> Result<Vec<OpenSegment>, OpenError> {
-    let clean = unused.iter().take_while(|segment| segment.clean).count();
-    for segment in unused[clean..].iter().rev() {
-        let name = segment_name(segment.header.number);
-        disk.remove(&name)
-            .and_then(|()| disk.sync_dir("log"))
-            .map_err(|e| OpenError::io("delete", disk.path(&name), e))?;
-    }
-    let open = |segment: &UnusedSegment| {
-        let name = segment_name(segment.header.number);
-        disk.open(&name)
-            .and_then(|file| OpenSegment::new(segment.header, file))
-            .map_err(|e| OpenError::io("open", disk.path(&name), e))
+/// Opens an empty segment after the end of the log, and erases an unfinished write in it.
+fn open_unused(disk: &dyn Disk, unused: &UnusedSegment) -> Result<OpenSegment, OpenError> {
+    let name = segment_name(unused.header.number);
+    let open = || {
+        let file = disk.open(&name)?;
+        if unused.stray_bytes > 0 {
+            file.write_at(SEGMENT_HEADER as u64, &vec![0; unused.stray_bytes])?;
+            file.sync_data()?;
+        }
+        OpenSegment::new(unused.header, file)
     };
-    unused[..clean].iter().map(open).collect()
+    open().map_err(|e| OpenError::io("open", disk.path(&name), e))
 }

@@ -14,11 +14,12 @@ use tokio::sync::watch;
 use super::{
     Fsync, JournalDriver, JournalOptions, JournalStats,
     calls::Calls,
+    extent,
     format::{FRAME_HEADER, RECORD_HEADER, next_frame, record_header},
     log::Log,
     segments::Segments,
 };
-use crate::{DataDir, JournalFailed, StreamId, disk::Disk};
+use crate::{DataDir, JournalFailed, StreamId, disk::Disk, format_file::FORMAT_FILE};
 
 mod allocator;
 mod presence;
@@ -283,6 +284,11 @@ impl Shared {
         self.wake_writer();
         self.stop_watchdog();
         failure
+    }
+
+    fn record_extent(&self, name: &str, bound: u64) -> Result<(), JournalFailed> {
+        let recorded = extent::record(&self.directory, name, bound);
+        recorded.map_err(|cause| self.fail("write", FORMAT_FILE, cause))
     }
 
     /// Returns the error for records that were appended after the end.

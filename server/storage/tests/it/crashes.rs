@@ -82,6 +82,9 @@ fn checkpoint_holds_all_records_before_it_and_no_later_one() {
     for seed in 0..30 {
         let mut model = Model::new(seed);
         model.open().expect("a new directory");
+        if seed % 3 == 0 {
+            model.disk.let_links_report_errors();
+        }
         for _ in 0..3 {
             model.run(40).expect("no fault");
             let mut copy = model.checkpoint();

@@ -1,164 +1,209 @@
-//! Damage to files that were durable.
+//! Damage to the files of a stopped directory. The directory then opens whole, or is refused.
 
 use std::sync::Arc;
 
+use fastrand::Rng;
 use trandb_storage::{
-    DataDir, Journal, JournalDriver, JournalOptions, OpenError, StreamId,
+    DataDir, Fsync, Journal, OpenError, Remains, StreamId,
     disk::{Disk, SimulatedDisk},
 };
 
-use crate::model::poll;
+use crate::model::{Ids, Model, SNAPSHOT_STREAMS, options, poll, read_ids};
 
-type Records = Vec<(StreamId, Vec<u8>)>;
+const PROPERTIES: [&str; 2] = ["database", "shards"];
 
-fn open(disk: &SimulatedDisk) -> Result<(Journal, Records), OpenError> {
-    let directory = DataDir::on_disk(Arc::new(disk.clone()))?;
-    let options = JournalOptions {
-        segment_bytes: 2048,
-        driver: JournalDriver::Owner,
-        ..JournalOptions::default()
-    };
-    let (journal, mut recovery) = Journal::open(&directory, options)?;
-    let mut records = Vec::new();
-    for stream in recovery.snapshots() {
-        let mut snapshot = recovery.open_snapshot(stream)?;
-        while let Some(chunk) = snapshot.next_chunk()? {
-            records.push((stream, chunk));
+#[derive(Debug, Clone, Copy)]
+enum Damage {
+    Cut(usize),
+    Zeroed { from: usize, to: usize },
+    Flipped { offset: usize, bit: u8 },
+    Removed,
+}
+
+impl Damage {
+    /// Draws some damage of each kind. Most of it lies before the zeros at the end of the file.
+    fn draw_all(bytes: &[u8], rng: &mut Rng) -> Vec<Self> {
+        let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        // Most offsets of a small file are special.
+        let mut offsets: Vec<_> = if bytes.len() < 200 {
+            (0..bytes.len()).collect()
+        } else {
+            (0..12).map(|_| rng.usize(..=written)).collect()
+        };
+        offsets.extend([0, written, bytes.len() - 1]);
+        let at = |offset| {
+            let [short, long] = [rng.usize(offset + 1..=bytes.len()), bytes.len()];
+            let bit = rng.u8(..8);
+            let zeroed = |to| Self::Zeroed { from: offset, to };
+            let flipped = Self::Flipped { offset, bit };
+            [Self::Cut(offset), zeroed(short), zeroed(long), flipped]
+        };
+        let all = offsets.into_iter().flat_map(at);
+        all.chain([Self::Removed]).collect()
+    }
+
+    fn apply(self, disk: &SimulatedDisk, name: &str) {
+        let mut bytes = read(disk, name);
+        match self {
+            Self::Cut(length) => bytes.truncate(length),
+            Self::Zeroed { from, to } => bytes[from..to].fill(0),
+            Self::Flipped { offset, bit } => bytes[offset] ^= 1 << bit,
+            Self::Removed => return disk.remove(name).expect("it exists"),
         }
+        write(disk, name, &bytes);
     }
-    while let Some(record) = recovery.next_record()? {
-        records.push((record.stream, record.bytes.to_vec()));
-    }
-    Ok((journal, records))
 }
 
-/// Returns a disk with one snapshot and some segments, and what they hold.
-fn filled_disk() -> (SimulatedDisk, Records) {
-    let disk = SimulatedDisk::new(1);
-    let (journal, _) = open(&disk).expect("an empty disk");
-    for number in 0..60u8 {
-        let record = vec![number; usize::from(number) * 3];
-        journal.append(StreamId(u64::from(number % 2)), &record);
-        journal.step().expect("a disk without faults");
-        if number == 5 {
-            let snapshot = journal.begin_snapshot(StreamId(0), journal.end());
-            let mut snapshot = snapshot.expect("a disk without faults");
-            snapshot
-                .write_chunk(b"state")
-                .expect("a disk without faults");
-            snapshot.finish().expect("a disk without faults");
-        }
-    }
-    poll(journal.close())
-        .expect("closed at once")
-        .expect("a disk without faults");
-    drop(journal);
-    let (journal, records) = open(&disk).expect("undamaged files");
-    assert_eq!(
-        records.len(),
-        1 + 3 + 54,
-        "a snapshot and the records after it"
-    );
-    poll(journal.close())
-        .expect("closed at once")
-        .expect("a disk without faults");
-    (disk, records)
+fn read(disk: &SimulatedDisk, name: &str) -> Vec<u8> {
+    let file = disk.open(name).expect("it exists");
+    let mut bytes = vec![0; usize::try_from(file.size().expect("a size")).expect("small")];
+    file.read_at(0, &mut bytes).expect("no fault");
+    bytes
 }
 
-#[test]
-fn flipped_bits_are_reported_with_their_place() {
-    let (disk, records) = filled_disk();
-    let mut reported = 0;
-    for folder in ["log", "snapshots"] {
-        for name in disk.list(folder).expect("a folder") {
-            let name = format!("{folder}/{name}");
-            let size = disk
-                .open(&name)
-                .and_then(|file| file.size())
-                .expect("a file");
-            let size = usize::try_from(size).expect("small");
-            for offset in (0..size).step_by(5) {
-                let disk = disk.duplicate();
-                disk.flip_bit(&name, offset, offset % 8);
-                match open(&disk) {
-                    // Zeros between and after the frames mean nothing.
-                    Ok((_, found)) => assert!(found == records, "{name} lost data at {offset}"),
-                    Err(OpenError::Damaged {
-                        path, offset: at, ..
-                    }) => {
-                        assert_eq!(path, disk.path(&name));
-                        assert!(at <= offset as u64, "{at} reported, {offset} damaged");
-                        reported += 1;
-                    }
-                    Err(other) => panic!("{name} at {offset}: {other}"),
-                }
-            }
-        }
-    }
-    assert!(reported > 1000, "only {reported} flipped bits mattered");
+fn write(disk: &SimulatedDisk, name: &str, bytes: &[u8]) {
+    let written = disk.create(name).and_then(|file| file.write_at(0, bytes));
+    written.expect("no fault");
 }
 
-/// Without any segment nothing else tells that there was data.
-#[test]
-fn lost_log_is_reported() {
-    let disk = SimulatedDisk::new(1);
-    drop(open(&disk).expect("an empty disk"));
-    for name in disk.list("log").expect("a folder") {
-        disk.remove(&format!("log/{name}")).expect("it exists");
-    }
-    let error = open(&disk).expect_err("the log is missed");
-    assert!(matches!(error, OpenError::Missing { .. }), "{error}");
-}
-
-#[test]
-fn lost_files_are_reported() {
-    let (disk, _) = filled_disk();
-    let mut names = Vec::new();
+fn files(disk: &SimulatedDisk) -> Vec<String> {
+    let mut names = vec!["FORMAT".to_owned(), "LOCK".to_owned()];
     for folder in ["log", "snapshots"] {
         let files = disk.list(folder).expect("a folder");
         names.extend(files.iter().map(|name| format!("{folder}/{name}")));
     }
-    // The latest segment is an empty one.
-    let latest = names.iter().rposition(|name| name.starts_with("log/"));
-    names.remove(latest.expect("the log has segments"));
-    assert!(names.len() > 5, "{names:?}");
-    for name in names {
-        let disk = disk.duplicate();
-        disk.remove(&name).expect("it exists");
-        let error = open(&disk)
-            .err()
-            .unwrap_or_else(|| panic!("{name} is not missed"));
-        assert!(
-            matches!(error, OpenError::Missing { .. }),
-            "{name}: {error}"
-        );
+    names
+}
+
+fn directory(disk: &SimulatedDisk) -> Result<DataDir, OpenError> {
+    DataDir::on_disk(Arc::new(disk.clone()))
+}
+
+/// Returns the records and properties that a start finds. It may also find records that were released.
+fn open(disk: &SimulatedDisk) -> Result<(Ids, [Option<String>; 2]), OpenError> {
+    let directory = directory(&disk.duplicate())?;
+    let (journal, recovery) = Journal::open(&directory, options(Fsync::Always))?;
+    let mut ids = read_ids(recovery, journal.end())?;
+    ids.retain(|stream, ids| stream.0 < SNAPSHOT_STREAMS && !ids.is_empty());
+    Ok((ids, PROPERTIES.map(|name| directory.property(name))))
+}
+
+/// Returns the disk of a process that has used it for a while, and was stopped or killed.
+fn used_disk(seed: u64, is_killed: bool) -> SimulatedDisk {
+    let mut model = Model::new(seed);
+    for name in PROPERTIES {
+        let stored = directory(&model.disk).map(|it| it.set_property(name, "16"));
+        stored.expect("a directory").expect("no fault");
+    }
+    model.open().expect("a new directory");
+    let actions = [10, 60, 300][usize::try_from(seed % 3).expect("small")];
+    model.run(actions).expect("no fault");
+    if is_killed {
+        model.kill();
+        return model.disk;
+    }
+    model.stop();
+    // The snapshots of a salvaged directory hold records that its log has never had.
+    if seed % 4 == 1 {
+        salvage(&model.disk).0
+    } else {
+        model.disk
+    }
+}
+
+/// Returns a new disk with the remains of `disk`, and the number of defects.
+fn salvage(disk: &SimulatedDisk) -> (SimulatedDisk, usize) {
+    let (options, target) = (options(Fsync::Always), SimulatedDisk::new(1));
+    let remains = Remains::find(&directory(disk).expect("FORMAT"), &options).expect("no fault");
+    let defects = remains.defects.len();
+    let opened = directory(&target).and_then(|target| Journal::open(&target, options));
+    let (journal, _) = opened.expect("an empty disk");
+    remains.copy_to(&journal).expect("no fault");
+    poll(journal.close()).expect("at once").expect("no fault");
+    (target, defects)
+}
+
+/// Checks that each stream keeps a state that it has had. A damaged snapshot costs no other stream a record, and a
+/// damaged log costs no snapshot.
+fn check_salvage(disk: &SimulatedDisk, name: &str, whole: &Ids, case: &str) {
+    let ((salvaged, defects), files) = (salvage(disk), files(disk));
+    assert!(defects > 0, "{case}");
+    let (left, _) = open(&salvaged).expect("no damage");
+    for (stream @ StreamId(number), ids) in whole {
+        let left = left.get(stream).map_or(&[][..], Vec::as_slice);
+        assert!(ids.starts_with(left), "{case}: {stream:?} has a gap");
+        let snapshot = format!("snapshots/{number}-");
+        if name.starts_with("log") {
+            // A snapshot has 64 bytes beside its ids, if these fit into one chunk.
+            let file = files.iter().find(|it| it.starts_with(&snapshot));
+            let ids_min = file.map_or(0, |it| read(disk, it).len().saturating_sub(64) / 8);
+            assert!(left.len() >= ids_min.min(100), "{case}: {stream:?}");
+        } else if !name.starts_with(&snapshot) {
+            assert_eq!(left, ids, "{case}: {stream:?}");
+        }
     }
 }
 
 #[test]
-fn every_cut_of_a_snapshot_is_reported() {
-    let (disk, _) = filled_disk();
-    let name = format!("snapshots/{}", disk.list("snapshots").expect("a folder")[0]);
-    let mut bytes = [0; 100];
-    let size = disk
-        .open(&name)
-        .and_then(|file| file.read_at(0, &mut bytes));
-    for length in 0..size.expect("a file") {
-        let disk = disk.duplicate();
-        let cut = disk.create(&name).expect("no fault");
-        cut.write_at(0, &bytes[..length]).expect("no fault");
-        let error = open(&disk).expect_err("incomplete");
-        assert!(error.is_damage(), "{length}: {error}");
+fn damaged_directory_is_whole_or_refused() {
+    let (mut whole_count, mut refused_count) = (0, 0);
+    for seed in 0..18 {
+        let is_killed = seed >= 12;
+        let (original, rng) = (used_disk(seed, is_killed), &mut Rng::with_seed(seed));
+        let whole = open(&original).expect("no damage");
+        for name in files(&original) {
+            for damage in Damage::draw_all(&read(&original, &name), rng) {
+                // After a crash, changed bytes at the end of the log look like an unfinished write.
+                let keeps_length = matches!(damage, Damage::Zeroed { .. } | Damage::Flipped { .. });
+                if is_killed && keeps_length && name.starts_with("log") {
+                    continue;
+                }
+                let case = format!("seed {seed}, {name}, {damage:?}");
+                let disk = original.duplicate();
+                damage.apply(&disk, &name);
+                match open(&disk) {
+                    Ok(found) => {
+                        assert!(found == whole, "{case}: a part has opened");
+                        whole_count += 1;
+                    }
+                    Err(OpenError::NewerFormat { .. }) if name == "FORMAT" => {}
+                    Err(error) => {
+                        let folder = name.split('/').next().expect("a name");
+                        let is_named = error.to_string().contains(&disk.path(folder));
+                        assert!(error.is_damage() && is_named, "{case}: {error}");
+                        if name != "FORMAT" {
+                            check_salvage(&disk, &name, &whole.0, &case);
+                        }
+                        refused_count += 1;
+                    }
+                }
+            }
+        }
+    }
+    assert!(whole_count > 100 && refused_count > 1_000);
+}
+
+/// An interrupted copy lacks the last files.
+#[test]
+fn log_without_its_last_segments_is_refused_after_a_crash() {
+    for seed in 0..6 {
+        let disk = used_disk(seed, true);
+        for name in disk.list("log").expect("a folder").iter().rev() {
+            Damage::Removed.apply(&disk, &format!("log/{name}"));
+            let error = open(&disk).expect_err(name);
+            assert!(matches!(error, OpenError::Missing { .. }), "{error}");
+        }
     }
 }
 
+/// Release 0.1.1 keeps the lines with a space when it changes a property.
 #[test]
-fn invalid_format_file_is_reported() {
-    let (disk, _) = filled_disk();
-    for text in ["", "trandb data 0\n", "trandb data\n", "log begun\n"] {
-        let file = disk.create("FORMAT").expect("no fault");
-        file.write_at(0, text.as_bytes()).expect("no fault");
-        let error = open(&disk).expect_err(text);
-        assert!(error.is_damage(), "{text}: {error}");
-    }
+fn format_file_opens_after_the_previous_release_has_changed_it() {
+    let disk = used_disk(2, false);
+    let text = String::from_utf8(read(&disk, "FORMAT")).expect("text");
+    let kept = text.split_inclusive('\n').filter(|it| it.contains(' '));
+    let changed = kept.collect::<String>().replace("shards 16", "shards 17");
+    write(&disk, "FORMAT", changed.as_bytes());
+    let (_, [_, shards]) = open(&disk).expect("no damage");
+    assert_eq!(shards.as_deref(), Some("17"));
 }

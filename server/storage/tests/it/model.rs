@@ -9,16 +9,19 @@ use std::{
 };
 
 use trandb_storage::{
-    DataDir, Fsync, Journal, JournalDriver, JournalOptions, OpenError, Position, StreamId,
-    disk::SimulatedDisk,
+    DataDir, Fsync, Journal, JournalDriver, JournalOptions, OpenError, Position, Recovery,
+    StreamId, disk::SimulatedDisk,
 };
 
 /// Streams with a lower number take snapshots. The others only release records.
-const SNAPSHOT_STREAMS: u64 = 3;
+pub(crate) const SNAPSHOT_STREAMS: u64 = 3;
 const STREAMS: u64 = 5;
 
 /// The last action, which may close the journal and open it again.
 const REOPEN: u8 = 19;
+
+/// The ids of records, by their streams.
+pub(crate) type Ids = BTreeMap<StreamId, Vec<u64>>;
 
 /// A record that was appended. Its content follows from its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +67,36 @@ fn id_of(bytes: &[u8]) -> u64 {
     id
 }
 
+pub(crate) fn options(fsync: Fsync) -> JournalOptions {
+    JournalOptions {
+        fsync,
+        segment_bytes: 2048,
+        log_bytes: 8192,
+        driver: JournalDriver::Owner,
+    }
+}
+
+/// Returns the ids of each stream's records, with those in its snapshot. The log must end at `end`.
+pub(crate) fn read_ids(mut recovery: Recovery, end: Position) -> Result<Ids, OpenError> {
+    let mut found = Ids::new();
+    for stream in recovery.snapshots() {
+        let mut snapshot = recovery.open_snapshot(stream)?;
+        while let Some(chunk) = snapshot.next_chunk()? {
+            let ids = chunk.chunks(8).map(|id| id.try_into().expect("8 bytes"));
+            let ids = ids.map(u64::from_le_bytes);
+            found.entry(stream).or_default().extend(ids);
+        }
+    }
+    let mut last = Position::default();
+    while let Some(record) = recovery.next_record()? {
+        assert!(last < record.position && record.position <= end);
+        last = record.position;
+        let ids = found.entry(record.stream).or_default();
+        ids.push(id_of(record.bytes));
+    }
+    Ok(found)
+}
+
 /// Polls a future once.
 pub(crate) fn poll<T>(future: impl Future<Output = T>) -> Option<T> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
@@ -91,13 +124,8 @@ impl Model {
     pub(crate) fn open(&mut self) -> Result<(), OpenError> {
         self.journal = None;
         let directory = DataDir::on_disk(Arc::new(self.disk.clone()))?;
-        let options = JournalOptions {
-            fsync: self.fsync,
-            segment_bytes: 2048,
-            log_bytes: 8192,
-            driver: JournalDriver::Owner,
-        };
-        let (journal, mut recovery) = Journal::open(&directory, options)?;
+        let options = options(self.fsync);
+        let (journal, recovery) = Journal::open(&directory, options)?;
         let end = journal.end();
         assert!(
             self.durable <= end,
@@ -105,22 +133,7 @@ impl Model {
             self.durable
         );
 
-        let mut found: BTreeMap<StreamId, Vec<u64>> = BTreeMap::new();
-        for stream in recovery.snapshots() {
-            let mut snapshot = recovery.open_snapshot(stream)?;
-            while let Some(chunk) = snapshot.next_chunk()? {
-                let ids = chunk.chunks(8).map(|id| id.try_into().expect("8 bytes"));
-                let ids = ids.map(u64::from_le_bytes);
-                found.entry(stream).or_default().extend(ids);
-            }
-        }
-        let mut last = Position::default();
-        while let Some(record) = recovery.next_record()? {
-            assert!(last < record.position && record.position <= end);
-            last = record.position;
-            let ids = found.entry(record.stream).or_default();
-            ids.push(id_of(record.bytes));
-        }
+        let mut found = read_ids(recovery, end)?;
 
         self.appended.retain(|record| record.end <= end);
         for released in self.released.values_mut() {
@@ -244,6 +257,13 @@ impl Model {
             .duplicate_folder(path.trim_start_matches("simulated/"));
         copy.disk.crash();
         copy
+    }
+
+    /// Closes the journal, as a clean stop does.
+    pub(crate) fn stop(&mut self) {
+        let journal = self.journal.take().expect("it is open");
+        let closed = poll(journal.close()).expect("the owner's thread closes it");
+        closed.expect("no fault");
     }
 
     /// Drops the journal without closing it, as a killed process does.

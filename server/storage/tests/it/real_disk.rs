@@ -143,7 +143,7 @@ fn unusable_directories_are_explained() {
     let file = format!("{path}/FORMAT");
     assert_eq!(
         fs::read_to_string(&file).expect("text"),
-        "trandb data 1\nshards 64\n"
+        "trandb data 1\nchecksum=5a3a04928aec5bec\nshards 64\n"
     );
     fs::write(&file, "trandb data 2\n").expect("a working disk");
     assert!(matches!(

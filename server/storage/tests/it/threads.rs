@@ -197,7 +197,8 @@ async fn removed_file_is_noticed_under_load() {
     while started_at.elapsed() < SECOND * 5 / 4 {
         append().await.expect("all files are there");
     }
-    disk.remove("FORMAT").expect("it exists");
+    // Each new segment would write `FORMAT` again.
+    disk.remove("LOCK").expect("it exists");
     let noticed = timeout(TEST_TIMEOUT, async { while append().await.is_ok() {} });
     noticed.await.expect("a failure");
     assert!(journal.failed().await.is_gone());

@@ -7,6 +7,7 @@ use std::{
 
 use super::{
     super::{
+        extent::LAST_SEGMENT,
         reader::segment_name,
         segments::{Segments, Task, allocate},
     },
@@ -148,6 +149,10 @@ impl Shared {
             Err(error) => return Err(self.fail("allocate", &segment_name(number), error)),
         };
         let is_added = spare.is_some();
+        if is_added {
+            self.allocations
+                .run(|| self.record_extent(LAST_SEGMENT, number))?;
+        }
         let mut segments = lock(&self.segments);
         segments.spare.extend(spare);
         segments.next_number += u64::from(is_added);

@@ -9,6 +9,7 @@ use std::{
 use super::{
     super::{
         Fsync, JournalDriver,
+        extent::LOG_END,
         log::Log,
         segments::{FullSegment, Segments},
     },
@@ -278,7 +279,7 @@ impl Shared {
         Ok(true)
     }
 
-    /// Writes and syncs the rest and marks a clean end.
+    /// Writes and syncs the rest and records the end of the log.
     pub(crate) fn finish(&self) -> Result<(), JournalFailed> {
         lock(&self.buffer).closing = true;
         let finished = self.sync_all().and_then(|complete| {
@@ -288,7 +289,8 @@ impl Shared {
             // The table says that everything before it was synced, so damage will be recognised.
             let mut log = lock(&self.log);
             let marked = self.write_table(&mut log);
-            marked.map_err(|(action, e)| self.fail(action, &log.segment.name(), e))
+            marked.map_err(|(action, e)| self.fail(action, &log.segment.name(), e))?;
+            self.record_extent(LOG_END, log.durable)
         });
         self.closed.store(true, Ordering::Release);
         self.progress.send_replace(());
