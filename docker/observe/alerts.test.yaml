@@ -366,11 +366,11 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'trandb_backup_last_success_timestamp_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x60'}
-      - {series: 'trandb_backup_interval_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x60'}
+      - {series: 'trandb_backup_last_success_timestamp_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x15'}
+      - {series: 'trandb_backup_interval_seconds{namespace="a",job="trandb",instance="n1"}', values: '600x15'}
       - {series: 'trandb_backup_last_success_timestamp_seconds{namespace="a",job="trandb",instance="n2"}', values: '0x60'}
       - {series: 'trandb_backup_interval_seconds{namespace="a",job="trandb",instance="n2"}', values: '0x60'}
-      - {series: 'trandb_shard_keys{namespace="a",job="trandb",instance="n1"}', values: '1x60'}
+      - {series: 'trandb_shard_keys{namespace="a",job="trandb",instance="n2"}', values: '1x60'}
       - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb-other-node",instance="n1"}', values: '0x60'}
       - {series: 'trandb_backup_interval_seconds{job="trandb-other-node",instance="n1"}', values: '600x60'}
       - {series: 'trandb_backup_last_success_timestamp_seconds{job="trandb-other-node",instance="n2"}', values: '0+60x60'}

@@ -176,11 +176,11 @@ groups:
           description: "Check the disk, or replace the node."
 
       # One node's backup holds all shards. Without --backup-dir the interval is 0, and an empty database is skipped.
-      # The timestamp is 0 without an intact backup of this database.
+      # The timestamp is 0 without an intact backup of this database. The node with --backup-dir may be down.
       - alert: TranDBBackupOverdue
         expr: >-
-          time() - max by (namespace, job) (trandb_backup_last_success_timestamp_seconds)
-          > 2 * min by (namespace, job) (trandb_backup_interval_seconds > 0)
+          time() - max by (namespace, job) (last_over_time(trandb_backup_last_success_timestamp_seconds[2d]))
+          > 2 * min by (namespace, job) (last_over_time(trandb_backup_interval_seconds[2d]) > 0)
           and max by (namespace, job) (trandb_shard_keys) > 0
         for: 10m
         labels: {severity: warning}

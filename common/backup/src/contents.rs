@@ -1,5 +1,7 @@
 //! The facts about a state that its keys tell. Servers and commands judge all copies by them.
 
+use std::iter::zip;
+
 use serde_json::Value as Json;
 use trandb_common::{Key, Value};
 
@@ -15,7 +17,7 @@ pub const MIRROR_KEY: &str = "trandb/mirror";
 pub const SHRINKAGE_MAX: u64 = 2;
 
 /// The facts about the keys of one state.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Contents {
     /// The number of keys.
@@ -24,12 +26,14 @@ pub struct Contents {
     pub value_bytes: u64,
     /// The sum of [`memory_bytes`].
     pub memory_bytes: u64,
-    /// Whether there is a key besides [`RESTORE_KEY`] and [`MIRROR_KEY`].
-    pub has_data: bool,
     /// The key that marks the state as incomplete: the record of a restore, or the state of an inconsistent mirror.
     pub unfinished: Option<&'static str>,
-    /// The moment of a consistent mirror of all keys.
-    mirror_time_ms: Option<u64>,
+    /// The source of a mirror when its copy began, as JSON. It changes when a mirror starts over after a loss.
+    pub mirror_source: String,
+    /// The prefix and the moment of a consistent mirror.
+    mirror: Option<(String, u64)>,
+    /// The longest common prefix of all keys besides [`RESTORE_KEY`] and [`MIRROR_KEY`], if there are any.
+    common_prefix: Option<Vec<u8>>,
 }
 
 impl Contents {
@@ -42,7 +46,11 @@ impl Contents {
             match key.as_str() {
                 RESTORE_KEY => self.unfinished = Some(RESTORE_KEY),
                 MIRROR_KEY => self.add_mirror(value),
-                _ => self.has_data = true,
+                _ => {
+                    let key = key.as_bytes();
+                    let common = self.common_prefix.get_or_insert_with(|| key.to_vec());
+                    common.truncate(zip(&*common, key).take_while(|(a, b)| a == b).count());
+                }
             }
         }
     }
@@ -53,25 +61,38 @@ impl Contents {
         let Some(prefix) = state.get("key_prefix").or(state.get("prefix")) else {
             return;
         };
+        self.mirror_source = state["source"].to_string();
         if state["cursor"].is_null()
             || state["partial_until"].is_number()
             || state["is_source_incomplete"] == true
             || state["is_source_being_restored"] == true
         {
             self.unfinished = Some(MIRROR_KEY);
-        } else if prefix == "" {
-            self.mirror_time_ms = state["time"].as_u64();
+        } else {
+            self.mirror = prefix
+                .as_str()
+                .map(str::to_owned)
+                .zip(state["time"].as_u64());
         }
+    }
+
+    /// Whether there is a key besides [`RESTORE_KEY`] and [`MIRROR_KEY`].
+    pub fn has_data(&self) -> bool {
+        self.common_prefix.is_some()
     }
 
     /// Whether the state has data, and lacks no keys. No other state may displace an earlier one.
     pub fn is_worth_keeping(&self) -> bool {
-        self.has_data && self.unfinished.is_none()
+        self.has_data() && self.unfinished.is_none()
     }
 
-    /// The time of the data in a copy that was taken at `taken_at_ms`. The copy of a mirror has the mirror's time.
+    /// The time of the data in a copy that was taken at `taken_at_ms`. It is the mirror's time if all keys are mirrored.
     pub fn time_ms(&self, taken_at_ms: u64) -> u64 {
-        taken_at_ms.min(self.mirror_time_ms.unwrap_or(u64::MAX))
+        let common = self.common_prefix.as_deref().unwrap_or_default();
+        match &self.mirror {
+            Some((prefix, time)) if common.starts_with(prefix.as_bytes()) => taken_at_ms.min(*time),
+            _ => taken_at_ms,
+        }
     }
 }
 

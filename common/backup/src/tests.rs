@@ -113,3 +113,25 @@ fn other_files_are_named() {
         assert!(message.contains(cause), "{message}");
     }
 }
+
+#[test]
+fn copy_has_the_time_of_its_mirror_unless_it_has_other_keys() {
+    for (prefix, other_key, time) in [
+        ("", "x", 7),
+        ("a/", "a/2", 7),
+        ("a/", "a", 9),
+        ("a/", "b/1", 9),
+    ] {
+        let state = format!(r#"{{"key_prefix":"{prefix}","cursor":"any","time":7}}"#);
+        let entry = |key| {
+            (
+                Key::new(key).unwrap(),
+                Value::try_from(&*state).unwrap(),
+                None,
+            )
+        };
+        let mut contents = Contents::default();
+        contents.add(&["a/1", MIRROR_KEY, other_key].map(entry).into());
+        assert_eq!(contents.time_ms(9), time, "{prefix} {other_key}");
+    }
+}

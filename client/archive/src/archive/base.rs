@@ -23,7 +23,8 @@ pub fn read_backup(file: File, name: PathBuf, can_rewind: bool) -> Keys {
 
 /// Returns the time at which the backup at `path` was taken. Reads only its beginning.
 pub(super) fn backup_time(path: &Path) -> Result<Time, Error> {
-    let mut reader = BaseReader::open(path.to_owned(), Time::default())?;
+    let file = File::open(path).map_err(Error::at_chain_file(path))?;
+    let mut reader = BaseReader::new(file, path.to_owned(), None, false);
     let first = reader.next_block();
     match reader.decoder.taken_at_ms() {
         Some(time) => Ok(Time(time)),

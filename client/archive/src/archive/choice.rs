@@ -8,6 +8,7 @@
 //! | Another state has more than twice the keys. | The database may have lost its data. |
 //! | Something else may be a backup, but was not read. | It may be newer or larger. |
 //! | Another state [ranks](rank) higher. | The newest is incomplete, or its clock was wrong. |
+//! | Another state was taken later. | It is of a mirror that had fallen behind, or that clients had begun to write. |
 //! | The newest chain follows a gap. | The database may have lost data in the gap. |
 //!
 //! All functions block for the disk.
@@ -77,9 +78,11 @@ impl States {
         miss: Error,
         notes: &mut Vec<String>,
     ) -> Result<State, Error> {
-        let after = self.found.iter().map(State::time).rfind(|time| *time > at);
-        self.found.retain(|state| state.time() <= at);
-        self.unread.retain(|(time, _)| *time <= at);
+        // Names and messages show a backup's time in whole seconds, so such a time includes its second.
+        let end = Time(at.0 + if at.0.is_multiple_of(1_000) { 999 } else { 0 });
+        let after = self.found.iter().map(State::time).rfind(|time| *time > end);
+        self.found.retain(|state| state.time() <= end);
+        self.unread.retain(|(time, _)| *time <= end);
         match (miss, self.found.first()) {
             (Error::Empty(_) | Error::NotCovered { .. }, Some(state)) if state.moment.is_none() => {
                 Ok(state.clone())
@@ -96,7 +99,8 @@ impl States {
     /// Warns of the gaps, or fails if the user may want a moment before them.
     fn check_gaps(&self, newest: &State, notes: &mut Vec<String>) -> Result<(), Error> {
         let ends = self.found.iter().rev().filter(|state| state.precedes_gap);
-        let ends = Vec::from_iter(ends.map(|it| it.taken_at.to_string())).join(", and after ");
+        let ends: Vec<_> = ends.map(|it| it.taken_at.to_string()).collect();
+        let ends = ends.join(", and after ");
         let what =
             format!("changes are missing after {ends}: the database may have lost data then");
         if self.is_broken {
@@ -113,9 +117,11 @@ impl States {
         now: Time,
         notes: &mut Vec<String>,
     ) -> Result<(), Error> {
+        let is_later = |it: &&State| it.taken_at > newest.taken_at && it.time() < newest.time();
         let better = self
             .best(now)
-            .filter(|it| self.is_small(newest) || rank(it, now) > rank(newest, now));
+            .filter(|it| self.is_small(newest) || rank(it, now) > rank(newest, now))
+            .or_else(|| self.found.iter().find(is_later));
         let flaw = match (better, self.unread.first(), rank(newest, now)) {
             (None, None, _) => return Ok(()),
             (None, Some((_, cause)), _) => {
@@ -126,6 +132,7 @@ impl States {
             _ if self.is_small(newest) => "may lack most of its data",
             (.., (false, ..)) => "is the copy of an incomplete database",
             (.., (_, false, _)) => "is dated in the future",
+            (Some(other), ..) if is_later(&other) => "was not taken last",
             _ => "has older data",
         };
         let other = better.unwrap_or(newest);

@@ -31,6 +31,7 @@ pub use self::{
 use self::{
     chain::{Chain, ListedChain},
     manifest::Manifest,
+    states::may_be_foreign,
     timeline::Timeline,
 };
 use crate::{
@@ -74,8 +75,10 @@ pub struct Verified {
     pub periods: Vec<Period>,
     /// The intact single backups, newest first.
     pub backups: Vec<State>,
-    /// The first defect of each chain that has one, and of each other file that may hold a backup.
+    /// The first defect of each chain that has one, and of each single backup.
     pub defects: Vec<Error>,
+    /// The other files that may hold a backup, or something else.
+    pub unread: Vec<Error>,
 }
 
 impl Archive {
@@ -243,11 +246,14 @@ impl Archive {
             |index: usize| index + 1 == chains.len() || chains[index].chain.base().exists();
         let of_chains = timeline.defects.into_iter().filter(|(it, _)| counts(*it));
         let mut defects: Vec<_> = of_chains.map(|(_, defect)| defect).collect();
-        defects.extend(files.unread.into_iter().map(|(_, defect)| defect));
+        let errors = files.unread.into_iter().map(|(_, error)| error);
+        let (unread, damaged): (Vec<_>, Vec<_>) = errors.partition(may_be_foreign);
+        defects.extend(damaged);
         Ok(Verified {
             periods,
             backups: files.found,
             defects,
+            unread,
         })
     }
 

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use trandb_backup::{Block, Contents, may_hold_backup};
+use trandb_backup::{Block, Contents, InvalidBackup, may_hold_backup};
 
 use super::{
     Archive, Break, Choice,
@@ -154,7 +154,8 @@ impl Archive {
             let is_chain = Time::from_file_name(&name_of(&path)).is_some() && path.is_dir();
             if is_chain || is_ignored(&path) || Self::is_base(&path) {
                 continue;
-            } else if !path.is_file() {
+            }
+            if !path.is_file() {
                 let found = find_backup(&path, SEARCHED_LEVELS);
                 (states.unread).extend(found.map(|path| (Time(0), Error::Misplaced(path))));
                 continue;
@@ -163,7 +164,7 @@ impl Archive {
                 Ok(time) => states.found.push(State::new(&path, time, None)),
                 Err(error) if !error.is_damage() && has_name_of_backup(&path) => return Err(error),
                 Err(error) if find_backup(&path, 0).is_some() => {
-                    states.unread.push((Time(0), error))
+                    states.unread.push((Time(0), error));
                 }
                 Err(_) => {}
             }
@@ -196,6 +197,18 @@ impl Archive {
 /// Whether `block` has data with `prefix`.
 pub fn has_prefix(block: &Block, prefix: &str) -> bool {
     (block.iter()).any(|(key, ..)| key.as_str().starts_with(prefix) && !is_bookkeeping(key))
+}
+
+/// Whether the file of `error` may belong to something else: it is no backup of this directory by its place, its first
+/// bytes or its name.
+pub(super) fn may_be_foreign(error: &Error) -> bool {
+    match error {
+        Error::Invalid {
+            path,
+            defect: InvalidBackup::OtherFile(_),
+        } => !has_name_of_backup(path),
+        error => matches!(error, Error::Misplaced(_)),
+    }
 }
 
 fn is_ignored(path: &Path) -> bool {

@@ -73,7 +73,9 @@ pub enum MirrorError {
     )]
     TooBusy,
     /// Another process has taken the target over.
-    #[error("another process has changed the state of the mirror: it mirrors into the same target")]
+    #[error(
+        "another process mirrors into the target, and keeps changing its state: stop that `trandb mirror` first"
+    )]
     Overtaken,
     /// A promotion has begun or is complete.
     #[error(

@@ -56,13 +56,16 @@ pub async fn promote(client: &Client, consent: Consent) -> Result<Time, Error> {
 
 /// See [`abandon`](crate::abandon).
 pub(crate) async fn abandon(client: &Client, claim: &Claim) -> Result<bool, Error> {
-    match end_mirror(client, Ending::Abandonment(claim)).await {
-        Err(error) if !error.is_transient() => {
-            let ended = end_mirror(client, Ending::ClaimOnly(claim)).await;
-            ended.map(|_| false)
-        }
+    let end = async |ending| match end_mirror(client, ending).await {
+        Err(error) if !error.is_transient() => Ok(false),
         ended => ended.map(|_| true),
+    };
+    if end(Ending::Abandonment(claim)).await? {
+        return Ok(true);
     }
+    // A busy mirror wins each conflict over its state, until it has lost its claim.
+    end_mirror(client, Ending::ClaimOnly(claim)).await?;
+    end(Ending::Abandonment(claim)).await
 }
 
 async fn end_mirror(client: &Client, ending: Ending<'_>) -> Result<Time, Error> {
@@ -92,6 +95,7 @@ async fn open<'a>(client: &'a Client, ending: Ending<'_>) -> Result<Target<'a>, 
             let target = Target::open(client, Some(&claim.prefix)).await?;
             match (&target.state, &target.claim) {
                 (Some(_), Some(found)) if found == claim => Ok(target),
+                (Some(state), None) if state.claim == Some(claim.id) => Ok(target),
                 _ => Err(MirrorError::NoMirror.into()),
             }
         }

@@ -25,8 +25,8 @@ Example, to give up a restore:
   trandb claim list
   trandb claim end 3f9c0a71d2e4b856 --yes";
 
-const STATE_KEPT: &str = ". The key trandb/mirror was not changed. If it names this claim, it may stop the backups \
-                          until `trandb mirror promote --yes`";
+const STATE_KEPT: &str = ". The key trandb/mirror was not changed. If it names this claim, backups stop or have the \
+                          mirror's time until `trandb mirror promote --yes`";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClaimCommand {

@@ -3,12 +3,13 @@
 use std::fs;
 
 use tempfile::NamedTempFile;
+use trandb_backup::Encoder;
 use trandb_client::{
     Client, TransactionOps,
     claim::{Claim, ClaimAction, ClaimPurpose},
     predicate::Predicates,
 };
-use trandb_common::limits::RANGE_KEYS_MAX;
+use trandb_common::{Key, Value, limits::RANGE_KEYS_MAX};
 use trandb_server::TestServer;
 
 use super::{Shell, file, json, sum};
@@ -115,6 +116,34 @@ fn dry_run_lists_the_writes_and_a_busy_key_stops_no_other() {
     let ran = shell.feed(&command, "");
     assert_eq!((ran.code, &*ran.stdout), (Some(3), "skipped\tp/a\n"));
     assert_eq!(shell.ok("get --prefix p/"), "p/a\t2\np/b\t1\np/lost\t1");
+}
+
+#[test]
+fn replace_goes_back_no_further_than_it_was_told() {
+    let (shell, folder) = (
+        Shell::with(["p/new", "q/new"]),
+        tempfile::tempdir().expect("a folder"),
+    );
+    let (mut encoder, header) = Encoder::begin(1_000_000_000_700);
+    let block = encoder.block(vec![(
+        Key::new("p/old").expect("legal"),
+        Value::default(),
+        None,
+    )]);
+    let path = folder.path().join("hourly");
+    std::fs::write(&path, [header, block, encoder.end()].concat()).expect("written");
+    for (time, options, code) in [
+        ("02:30:00", "p/ --replace", 4),
+        ("01:46:40", "q/ --replace", 4),
+        ("02:30:00", "p/ --if-absent", 0),
+        ("01:46:40", "p/ --replace", 0),
+    ] {
+        assert!(shell.ok("list").contains("p/new\n"));
+        let folder = folder.path().display();
+        let command = format!("restore {folder} --at 2001-09-09T{time}Z --prefix {options}");
+        assert_eq!(shell.code(&command), Some(code), "{command}");
+    }
+    assert_eq!(shell.ok("list"), "p/old\nq/new");
 }
 
 #[tokio::test]

@@ -177,10 +177,18 @@ impl Singles {
         let (path, archive) = (followed.path().join(name), followed.archive());
         fs::create_dir_all(path.parent().expect("a folder")).expect("created");
         fs::write(&path, bytes).expect("written");
-        let defects = archive.verify().expect("readable").defects;
+        // Only a reader of a chain waits for a lock.
+        let locked = fs::File::open(&path).expect("written");
+        locked.lock().expect("a lock");
+        let verified = archive.verify().expect("readable");
+        let listed = if name == "cut" {
+            verified.defects
+        } else {
+            verified.unread
+        };
         assert!(
-            defects.iter().any(|it| it.to_string().contains(name)),
-            "{name}: {defects:?}"
+            listed.iter().any(|it| it.to_string().contains(name)),
+            "{name}: {listed:?}"
         );
         assert!(
             choose(&archive, Choice::Last).is_err(),
@@ -206,20 +214,26 @@ impl Singles {
         let Some(file) = rng.choice(&self.files) else {
             return;
         };
-        let at = Time(file.time.0 + rng.u64(..2));
-        for (choice, limit) in [(Choice::Last, Time(u64::MAX)), (Choice::At(at, None), at)] {
-            let ends = verified.periods.iter().map(|period| period.last);
-            let is_covered = verified
+        // The last time is the one that messages show. It includes its second.
+        let times = [file.time.0, file.time.0 + 1, file.time.0 / 1_000 * 1_000];
+        let at = Time(rng.choice(times).expect("a time"));
+        let is_covered = |time| {
+            verified
                 .periods
                 .iter()
-                .any(|it| (it.first..=it.last).contains(&limit));
+                .any(|it| (it.first..=it.last).contains(&time))
+        };
+        let includes_second = at.0.is_multiple_of(1_000) && !is_covered(at);
+        let end = Time(at.0 + if includes_second { 999 } else { 0 });
+        for (choice, limit) in [(Choice::Last, Time(u64::MAX)), (Choice::At(at, None), end)] {
+            let ends = verified.periods.iter().map(|period| period.last);
             let last_moment = ends.filter(|end| *end <= limit).next_back();
             let times = self
                 .files
                 .iter()
                 .map(|it| it.time)
                 .filter(|it| *it <= limit);
-            let newest = if is_covered {
+            let newest = if choice != Choice::Last && is_covered(at) {
                 Some(limit)
             } else {
                 times.chain(last_moment).max()
@@ -237,7 +251,7 @@ impl Singles {
                     if verified
                         .periods
                         .iter()
-                        .any(|it| (file.time..=at).contains(&it.last)) => {}
+                        .any(|it| (file.time..=end).contains(&it.last)) => {}
                 Err(error) => assert!(followed.has_lost_files(), "{choice:?}: {error}"),
             }
         }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use serde_json::json;
 use tokio::time::sleep;
 use trandb_archive::{
-    Consent, Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, promote,
+    Consent, Error, Mirror, MirrorError, MirrorState, STATE_KEY, StartOver, abandon, promote,
 };
 use trandb_client::{
     Client, Key, Mutation, Reason, TransactionOps, Value,
@@ -270,4 +270,27 @@ async fn promotion_ends_a_mirror_whose_source_is_lost() {
         matches!(ended, Err(Error::Mirror(MirrorError::Promoted))),
         "{ended:?}"
     );
+}
+
+/// The mirror changes its state several times between two requests of the operator.
+#[tokio::test(start_paused = true)]
+async fn end_of_a_claim_outlasts_a_busy_mirror() {
+    let (source, target) = sites().await;
+    target.delay("/cluster", Duration::from_millis(20));
+    let (writer, client) = (source.client(), target.client());
+    let write = async {
+        for number in 0..1_000 {
+            writer.put("k", number.to_string()).await.expect("written");
+            sleep(Duration::from_millis(4)).await;
+        }
+    };
+    let end = async {
+        sleep(Duration::from_millis(500)).await;
+        let claim = client.list_claims().await.expect("a list").remove(0);
+        abandon(&client, &claim).await.expect("ended")
+    };
+    let ((), _, has_ended_both) = tokio::join!(write, run(&source, target.client(), None), end);
+    let state = client.get(STATE_KEY).await.expect("read");
+    assert!(has_ended_both && state.is_none_or(|it| MirrorState::parse(&it.value).is_none()));
+    assert_eq!(client.list_claims().await.expect("a list"), []);
 }

@@ -137,7 +137,7 @@ impl BackupDirectory {
     /// so they are counted apart: they neither displace the others, nor are they displaced.
     ///
     /// The last backup before a loss of data stays, since it may be the last copy. It is the last intact backup of its
-    /// series, or it is much larger than each later backup.
+    /// series, or it is much larger than each later backup. The backups that name no series count as one.
     fn prune(&self, written: SystemTime, keep: NonZeroUsize) -> io::Result<()> {
         let times = self.list()?;
         let (earlier, later) = times.split_at(times.partition_point(|time| *time <= written));
@@ -146,11 +146,10 @@ impl BackupDirectory {
             for (rank, time) in times.iter().rev().enumerate() {
                 let path = self.path_of(*time);
                 let bytes = fs::metadata(&path)?.len();
-                let ends_series = self.series(*time).is_some_and(|Series { id, .. }| {
-                    !later_series.contains(&id)
-                        && self.time_of_data(*time).is_some()
-                        && later_series.insert(id)
-                });
+                let series = self.series(*time).map(|it| it.id);
+                let ends_series = !later_series.contains(&series)
+                    && self.time_of_data(*time).is_some()
+                    && later_series.insert(series);
                 if rank >= keep.get() && !ends_series && bytes / SHRINKAGE_MAX <= largest_later {
                     fs::remove_file(path)?;
                     continue;

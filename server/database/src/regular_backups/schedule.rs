@@ -43,6 +43,8 @@ const START_WAIT_MAX: Duration = Duration::from_mins(1);
 /// The time between two looks at the cluster during that wait.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+const MIRROR_IS_BEHIND: &str = "this database is a mirror that has fallen behind. If its clients write to it, run `trandb mirror promote --yes`";
+
 /// Regular backups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSchedule {
@@ -168,10 +170,11 @@ impl BackupTask {
         if let Some(left) = self.time_left().await? {
             return Ok(Outcome::NotDue(left));
         }
-        if let Some(key) = unfinished_copy(database).await? {
+        let marks = read_marks(database).await?;
+        if let Some(key) = marks.unfinished {
             return Ok(Outcome::incomplete(key));
         }
-        self.write(partial, database).await
+        self.write(partial, database, &marks).await
     }
 
     /// Takes the directory again, which may have been removed or replaced.
@@ -211,7 +214,12 @@ impl BackupTask {
     }
 
     /// Returns the series of the next backup: that of the latest backup, unless the database may have lost data since.
-    async fn series<S: Shards>(&self, database: &Database<S>) -> anyhow::Result<Series> {
+    /// A mirror also loses data when it starts over from a source that has lost some.
+    async fn series<S: Shards>(
+        &self,
+        database: &Database<S>,
+        marks: &Contents,
+    ) -> anyhow::Result<Series> {
         let directory = self.directory.clone();
         let latest = spawn_blocking(move || directory.series(directory.latest(now())?)).await?;
         let overview = database.cluster_report();
@@ -220,7 +228,7 @@ impl BackupTask {
             overview.report.status,
         );
         let recoveries = count_recoveries(status.groups.iter().map(|group| group.epoch));
-        let name = |run: &str| format!("{id} {recoveries} {run}");
+        let name = |run: &str| format!("{id} {recoveries} {run} {}", marks.mirror_source);
         let writer = name(overview.runs.first().map_or("", String::as_str));
         let has_kept_all = |earlier: &Series| {
             earlier.writer == writer || overview.runs.iter().any(|run| earlier.writer == name(run))
@@ -235,11 +243,13 @@ impl BackupTask {
         &self,
         mut partial: PartialBackup,
         database: &Database<S>,
+        marks: &Contents,
     ) -> anyhow::Result<Outcome> {
         let context = || format!("cannot write to {}", self.schedule.directory.display());
-        let series = self.series(database).await?;
         let (mut reader, mut contents) = (database.begin_backup().await?, Contents::default());
         let (taken_at_ms, keep) = (wall_clock(), self.schedule.keep);
+        // A loss before the moment of the backup has shown by now.
+        let series = self.series(database, marks).await?;
         let (mut encoder, header) = Encoder::begin_in(&series, taken_at_ms);
         let written = spawn_blocking(move || partial.write(&header).map(|()| partial));
         partial = written.await?.with_context(context)?;
@@ -256,7 +266,7 @@ impl BackupTask {
             });
             (partial, encoder) = written.await?.with_context(context)?;
         }
-        if !contents.has_data {
+        if !contents.has_data() {
             return Ok(Outcome::Empty);
         }
         let published = spawn_blocking(move || {
@@ -266,7 +276,7 @@ impl BackupTask {
         published.await?.with_context(context)?;
         let age = Duration::from_millis(taken_at_ms - contents.time_ms(taken_at_ms));
         Ok(if age.saturating_sub(WAIT_INTERVAL) > self.schedule.every {
-            Outcome::Stopped("this database is a mirror that has fallen behind".to_owned())
+            Outcome::Stopped(MIRROR_IS_BEHIND.to_owned())
         } else {
             Outcome::NotDue(Duration::ZERO)
         })
@@ -279,13 +289,11 @@ impl Outcome {
     }
 }
 
-/// Returns the key of a restore or a mirror that has written only a part of the keys.
+/// Reads the keys of a restore and of a mirror.
 ///
 /// These keys change together with their claims. A claim alone must not stop the backups, because a token for one
 /// prefix can take one.
-async fn unfinished_copy<S: Shards>(
-    database: &Database<S>,
-) -> anyhow::Result<Option<&'static str>> {
+async fn read_marks<S: Shards>(database: &Database<S>) -> anyhow::Result<Contents> {
     let mut contents = Contents::default();
     for key in [Key::new(MIRROR_KEY)?, Key::new(RESTORE_KEY)?] {
         let found = database.get(&key).await;
@@ -293,7 +301,7 @@ async fn unfinished_copy<S: Shards>(
             contents.add(&vec![(key, found.value, None)]);
         }
     }
-    Ok(contents.unfinished)
+    Ok(contents)
 }
 
 pub(super) fn now() -> SystemTime {

@@ -201,6 +201,11 @@ impl Harness {
         Self(Arc::new(database), memory)
     }
 
+    pub(crate) fn with_identity(self, id: u64, runs: Vec<u64>) -> Self {
+        let database = Arc::into_inner(self.0).expect("not shared yet");
+        Self(Arc::new(database.with_identity(id, runs)), self.1)
+    }
+
     pub(crate) fn faults(&self) -> &CommandFaults {
         self.0.shards().hook()
     }

@@ -108,6 +108,41 @@ async fn only_the_oldest_backups_are_deleted() {
     }
 }
 
+/// Each process writes one backup, and keeps only the latest one otherwise.
+#[tokio::test(start_paused = true)]
+async fn last_backup_before_each_possible_loss_stays() {
+    let (mut fixture, mut kept) = (Fixture::empty(0), 0);
+    // The id of the database, its runs, the source of its mirror, and whether data may be lost since the last process.
+    let story = [
+        (1, vec![10], "", true),
+        (1, vec![11, 10], "", false),
+        (1, vec![12, 10], "", true),
+        (2, vec![13], "", true),
+        (2, vec![14, 13], "a", true),
+        (2, vec![15, 14, 13], "a", false),
+        (2, vec![16, 15, 14, 13], "b", true),
+    ];
+    for (day, (id, runs, source, may_have_lost)) in (1..).zip(story) {
+        fixture.harness = Harness::new().with_identity(id, runs);
+        fixture.harness.put(&keys()[0], "value").await;
+        if !source.is_empty() {
+            let state = format!(r#"{{"key_prefix":"","cursor":"any","source":"{source}"}}"#);
+            let key = Key::new("trandb/mirror").expect("legal");
+            fixture.harness.put(&key, &state).await;
+        }
+        let running = fixture.start(1).await;
+        running.abort();
+        running.await.expect_err("cancelled");
+        kept += usize::from(may_have_lost);
+        assert_eq!(fixture.backups().len(), kept, "process {day}");
+        // An old name makes the next backup due.
+        let files = fs::read_dir(fixture.path()).expect("a folder").flatten();
+        let newest = files.map(|it| it.path()).max().expect("a backup");
+        let old = format!("trandb-2001-01-{day:02}T00.00.00Z.backup");
+        fs::rename(newest, fixture.path().join(old)).expect("own files");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn empty_database_displaces_no_backup_and_gets_one_within_a_minute_of_its_first_key() {
     let fixture = Fixture::empty(3);

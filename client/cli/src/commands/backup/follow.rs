@@ -68,8 +68,11 @@ pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
     for state in &verified.backups {
         let totals = Totals::new(state.contents.keys, state.contents.value_bytes, began);
         let notes = &mut Notes::new(json, Some(state));
-        Summary::new(state.contents, state.taken_at, totals)
+        Summary::new(state.contents.clone(), state.taken_at, totals)
             .say(&format!("{state}: verified"), notes)?;
+    }
+    for error in &verified.unread {
+        Notes::new(json, None).warn(error.to_string());
     }
     let mut output = Output::stdout();
     for period in &verified.periods {

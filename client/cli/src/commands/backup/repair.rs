@@ -39,6 +39,9 @@ use crate::{
 /// The tolerance for a time to live. It covers rounding and the clock difference between two machines.
 const TTL_ERROR: Duration = Duration::from_secs(5);
 
+/// The data of a state may be this much older than `--at`, and still count as that of the named time.
+const AGE_MAX: Duration = Duration::from_secs(5);
+
 /// The keys of the backup, with their values and times to live.
 type Saved = BTreeMap<Key, (Value, Option<Ttl>)>;
 
@@ -105,12 +108,27 @@ pub(super) async fn repair(
     let (saved, has_keys) = read(origin, &scope, options).await?;
     let Summary { time, taken_at, .. } = origin.summary();
     let mut found = compare(client, &scope, saved, Time::now().since(time)).await?;
-    let kept = found.keep_newer(options, &taken_at)?;
-    // A state without keys that the user has named may be meant to undo their creation.
-    let is_named = options.at.is_some() || notes.from.is_none();
-    if !has_keys && (found.surplus.is_empty() || !is_named) {
+    // A file or a moment without keys may be meant to undo their creation, if the user has named it.
+    let is_named = notes.from.is_none() || options.at.is_some() && origin.place().is_some();
+    if !has_keys && (found.surplus.is_empty() || !options.replace || !is_named) {
         return Err(refuse_empty_state(&options.file, prefix, &taken_at).await);
     }
+    if let Some(at) = options
+        .at
+        .filter(|at| options.replace && at.since(time) > AGE_MAX)
+    {
+        let what = format!(
+            "the last state before {at} has the data of {taken_at}, so --replace would also undo the writes between"
+        );
+        let state = match (origin.place(), &notes.from) {
+            (None, Some(file)) => file.clone(),
+            _ => format!("{} --at {time}", options.file.display()),
+        };
+        let hint =
+            format!("--if-absent writes only missing keys; to go back that far, restore `{state}`");
+        return Err(Failure::refused(Refusal::ChoiceNeeded, what).with_hint(hint));
+    }
+    let kept = found.keep_newer(options, &taken_at)?;
     let mut skipped = Vec::new();
     if options.dry_run {
         found.rehearse(context).await?;

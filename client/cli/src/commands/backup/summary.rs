@@ -122,7 +122,7 @@ impl Tally {
     /// Removes the progress bar.
     pub(super) fn summary(&self, taken_at: Time) -> Summary {
         self.progress.clear();
-        Summary::new(self.contents, taken_at, self.progress.totals())
+        Summary::new(self.contents.clone(), taken_at, self.progress.totals())
     }
 }
 
