@@ -47,7 +47,7 @@ pub async fn exit_on_failure(journal: Arc<Journal>) {
 pub fn set_aside_command(directory: &Path) -> String {
     // The file may be the missing one.
     format!(
-        "(cd {} && touch FORMAT && mkdir -p lost+found && mv FORMAT log snapshots $(mktemp -d lost+found/XXXXXX))",
+        "(cd {} && touch FORMAT && mkdir -p damaged && d=$(mktemp -d damaged/XXXXXX) && mv FORMAT log snapshots $d)",
         quoted(directory)
     )
 }
@@ -76,7 +76,9 @@ pub fn with_remedy(error: anyhow::Error, directory: &Path, owner: Owner) -> anyh
     }
     let command = set_aside_command(directory);
     let refill = match owner {
-        Owner::Node => "the node then rebuilds itself from its peers".to_owned(),
+        Owner::Node => "with other nodes in --peers and without `--bootstrap-expect 1`, the node then rebuilds itself from its \
+             peers. If it had no peers, restore a backup"
+            .to_owned(),
         Owner::SingleServer => format!(
             "then restore a backup with `trandb restore FILE`. To start with what is left instead, run \
              `trandb-server salvage {}`",

@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Write as _},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
@@ -17,9 +17,22 @@ use trandb_storage::{
 /// Salvages the data directory at `path`, and prints the result. An undamaged directory stays as it is.
 pub fn salvage(path: &Path) -> anyhow::Result<()> {
     let name = path.display();
+    // A folder that still has `new` is that of an interrupted salvage.
+    let folder = |number: u32| path.join(DataDir::DAMAGED_FOLDER).join(number.to_string());
+    let is_free = |it: &PathBuf| !it.exists() || it.join("new").exists();
+    let aside = (1..u32::MAX)
+        .map(folder)
+        .find(is_free)
+        .context("too many salvages")?;
+    let has_data = |folder: &Path| DataDir::CONTENTS.iter().any(|it| folder.join(it).exists());
+    ensure!(
+        !has_data(&aside),
+        "a salvage was interrupted: move FORMAT, log and snapshots from {} back in place of those in {name}, as far as \
+         it has them, and repeat the command",
+        aside.display()
+    );
     // Opening would create a directory.
-    let has_data = DataDir::CONTENTS.iter().any(|it| path.join(it).exists());
-    ensure!(has_data, "{name} is no data directory");
+    ensure!(has_data(path), "{name} is no data directory");
     let options = JournalOptions::default();
     let (directory, format_defect) = DataDir::open_damaged(path)?;
     let remains = Remains::find(&directory, &options)?;
@@ -34,9 +47,7 @@ pub fn salvage(path: &Path) -> anyhow::Result<()> {
     if lines.is_empty() {
         lines.push(format!("{name} is not damaged, and stays as it is"));
     } else {
-        let folder = |number: u32| path.join(DataDir::DAMAGED_FOLDER).join(number.to_string());
-        let aside = (1..u32::MAX).map(folder).find(|it| !it.exists());
-        let aside = aside.context("too many salvages")?;
+        let _ = fs::remove_dir_all(&aside);
         let new = aside.join("new");
         let build = || persistence::salvage(&directory, remains, &DataDir::open(&new)?, &options);
         let shards = build().inspect_err(|_| drop(fs::remove_dir_all(&aside)));

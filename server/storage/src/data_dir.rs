@@ -47,7 +47,7 @@ const IGNORED: &[&str] = &[
 /// log/<number>.segment    segments of the journal
 /// snapshots/<stream>-<position>.snapshot
 /// checkpoints/<number>/   earlier states of the directory
-/// damaged/<number>/       the files that a salvage has replaced
+/// damaged/<number>/       files that were set aside
 /// ```
 #[derive(Clone)]
 pub struct DataDir {
@@ -66,7 +66,7 @@ struct Inner {
 }
 
 impl DataDir {
-    /// The folder for the files that a salvage replaces.
+    /// The folder for files that are set aside, or that a salvage replaces.
     pub const DAMAGED_FOLDER: &str = "damaged";
 
     /// The files and folders that hold the data.

@@ -310,6 +310,8 @@ fn load_snapshot(mut snapshot: SnapshotReader, progress: &Progress) -> anyhow::R
     while let Some(chunk) = snapshot.next_chunk()? {
         progress.add(chunk.len());
         if let Some(shard) = restorer.add(&chunk)? {
+            // The end of the file is checked too.
+            snapshot.next_chunk()?;
             return Ok(shard);
         }
     }

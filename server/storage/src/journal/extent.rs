@@ -15,7 +15,7 @@ pub(super) const LOG_BEGUN: &str = "begun";
 /// The number of the newest segment. It is recorded before that segment gets a record.
 pub(super) const LAST_SEGMENT: &str = "last-segment";
 
-/// The position after the last record at the latest clean stop.
+/// A position up to which the log is durable. It is recorded once a second, and at a clean stop.
 pub(super) const LOG_END: &str = "log-end";
 
 /// Records a bound durably, unless the disk is full. Blocks for the disk.
@@ -41,7 +41,7 @@ pub(super) fn check(directory: &DataDir, last_segment: u64, end: u64) -> Result<
         Some(recorded) if end < recorded => Err(OpenError::Missing {
             path: format!("the end of {}", directory.disk().path("log")),
             detail: format!(
-                "its records had {recorded} bytes at the last stop, and the last {} of them are unreadable",
+                "{recorded} bytes of records were durable, and the last {} of them are unreadable",
                 recorded - end
             ),
         }),

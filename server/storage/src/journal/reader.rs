@@ -265,6 +265,11 @@ impl Reader {
             let used = self.used.last_mut().expect("it has a frame");
             (used.end, used.clean) = (offset, stray_bytes == 0);
             self.unsynced = segment.bytes[segment.synced..offset].to_vec();
+        } else if self.used.is_empty() && header.number > 1 && stray_bytes == 0 {
+            return Err(OpenError::Missing {
+                path: self.disk.path(&segment_name(header.number - 1)),
+                detail: "the segment after it has no records".to_owned(),
+            });
         } else if self.used.is_empty() && header.number > 1 {
             return Err(self.damaged(header.number, offset, "its first frame is invalid"));
         } else {

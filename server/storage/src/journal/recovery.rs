@@ -160,7 +160,7 @@ fn continue_log(
         }
         // Frames may remain behind the end. In another segment they can never be taken for new ones.
         tracing::warn!(
-            "{} ends with an unfinished write at byte {}, which was never durable and is dropped",
+            "{} ends with an unfinished write at byte {}, which is dropped",
             disk.path(&segment.name()),
             last.end
         );

@@ -45,7 +45,7 @@ impl Remains {
         let has_start = oldest <= scan.log_start;
         let continued = scan.streams.iter().filter_map(|(id, stream)| {
             let has_no_gap = match snapshots.get(&id) {
-                Some(&position) => has_start || oldest <= position,
+                Some(&position) => (has_start && stream.released <= position) || oldest <= position,
                 None => has_start && !stream.has_snapshot && !scan.snapshots.contains_key(&id),
             };
             has_no_gap.then_some(id)

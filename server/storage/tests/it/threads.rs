@@ -204,6 +204,15 @@ async fn removed_file_is_noticed_under_load() {
     assert!(journal.failed().await.is_gone());
 }
 
+#[tokio::test]
+async fn durable_end_is_recorded_without_a_stop() {
+    let disk = SimulatedDisk::new(1);
+    let journal = start(disk.clone(), Fsync::Always).await;
+    let end = journal.append(STREAM, b"record").0.to_string();
+    let is_recorded = || journal.directory().property("log-end").as_ref() == Some(&end);
+    eventually("the end is recorded", is_recorded).await;
+}
+
 /// The calls that hang on a [`BlockingDisk`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Call {

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     super::{
-        extent::LAST_SEGMENT,
+        extent::{LAST_SEGMENT, LOG_END},
         reader::segment_name,
         segments::{Segments, Task, allocate},
     },
@@ -29,6 +29,9 @@ impl Shared {
             let mut present = Ok(());
             if checked_at.elapsed() >= ALLOCATION_INTERVAL {
                 present = self.check_presence();
+                if present.is_ok() && !self.lacks_space() {
+                    present = self.record_end();
+                }
                 checked_at = Instant::now();
             }
             if let Err(error) = present.and_then(|()| self.maintain()) {
@@ -43,6 +46,13 @@ impl Shared {
                 .0
                 .allocator_called = false;
         }
+    }
+
+    /// Records the durable end of the log, so that later damage before it cannot pass for an unfinished write.
+    pub(super) fn record_end(&self) -> Result<(), JournalFailed> {
+        // No earlier end can overwrite a later one.
+        let _one_at_a_time = lock(&self.maintenance);
+        self.record_extent(LOG_END, self.durable())
     }
 
     pub(crate) fn release(&self, stream: StreamId, from: u64, has_snapshot: bool) {

@@ -9,7 +9,6 @@ use std::{
 use super::{
     super::{
         Fsync, JournalDriver,
-        extent::LOG_END,
         log::Log,
         segments::{FullSegment, Segments},
     },
@@ -290,7 +289,8 @@ impl Shared {
             let mut log = lock(&self.log);
             let marked = self.write_table(&mut log);
             marked.map_err(|(action, e)| self.fail(action, &log.segment.name(), e))?;
-            self.record_extent(LOG_END, log.durable)
+            drop(log);
+            self.record_end()
         });
         self.closed.store(true, Ordering::Release);
         self.progress.send_replace(());
