@@ -24,6 +24,7 @@
 //! Tests: beside each module. `integration-tests/tests/client/copies` checks all of it against a model, and
 //! `integration-tests/tests/cluster/moments.rs` runs it on clusters.
 
+mod abandonment;
 mod archive;
 mod blocks;
 mod claims;
@@ -40,12 +41,13 @@ mod source;
 mod time;
 
 pub use self::{
+    abandonment::abandon,
     archive::{
-        Archive, Break, Choice, Keys, Moment, MomentPlace, Period, State, Verified, has_prefix,
-        read_backup,
+        Archive, Break, Choice, Keys, Moment, MomentPlace, Origin, Period, State, Verified,
+        has_prefix, read_backup,
     },
     blocks::groups,
-    claims::{abandon, list_claims},
+    claims::list_claims,
     database::Place,
     error::{Error, MirrorError, RestoreError},
     follower::{Follower, Progress, read_marks},
@@ -53,6 +55,6 @@ pub use self::{
         Comparison, Consent, Mirror, MirrorProgress, MirrorState, STATE_KEY, StartOver, Survey,
         compare, is_bookkeeping, promote,
     },
-    restore::{Origin, RestoreRecord, Resume, claims_of, patiently, rehearse_restore, restore},
+    restore::{RestoreRecord, Resume, claims_of, patiently, rehearse_restore, restore},
     time::{CLOCK_SKEW_MAX, Time},
 };

@@ -8,8 +8,8 @@ use std::{
 
 use trandb_backup::{Block, Decoder};
 
-use super::MomentPlace;
-use crate::{error::Error, files::check_name, restore::Origin, time::Time};
+use super::origin::{MomentPlace, Origin};
+use crate::{error::Error, files::check_name, time::Time};
 
 const READ_BYTES: usize = 64 * 1024;
 

@@ -5,6 +5,7 @@ pub(crate) mod chain;
 mod choice;
 pub(crate) mod manifest;
 mod moment;
+mod origin;
 pub(crate) mod pruning;
 mod segment;
 pub(crate) mod segment_writer;
@@ -24,7 +25,8 @@ use std::{
 
 pub use self::{
     base::{Keys, read_backup},
-    moment::{Moment, MomentPlace},
+    moment::Moment,
+    origin::{MomentPlace, Origin},
     states::{State, has_prefix},
     timeline::{Break, Period},
 };

@@ -4,19 +4,21 @@
 
 use std::{collections::BTreeMap, ops::Bound};
 
-use serde::{Deserialize, Serialize};
 use trandb_backup::{
     Block,
     changes::{Batch, Change, Position, Start},
 };
 use trandb_common::{Key, Ttl};
 
-use super::{base::BaseReader, chain::Chain};
+use super::{
+    base::BaseReader,
+    chain::Chain,
+    origin::{MomentPlace, Origin},
+};
 use crate::{
     blocks::{deadline_after, entry_bytes, groups, ttl_until},
     error::Error,
     overlay::Overlay,
-    restore::Origin as _,
     source::Drift,
     time::Time,
 };
@@ -34,21 +36,27 @@ pub struct Moment {
     next_put: Option<Bound<Key>>,
 }
 
-/// The place of a moment in its archive. It names the same keys when the chain has grown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MomentPlace {
-    pub(super) chain: Time,
-    /// The number of steps of the clock between the base and the moment.
-    pub(super) steps: usize,
-    pub(super) time: Time,
-    /// The number of transactions between the base and the moment. Later ones may have the same time.
-    pub(super) transactions: u64,
-}
+impl Origin for Moment {
+    type Error = Error;
 
-impl MomentPlace {
-    /// The time of the moment.
-    pub fn time(&self) -> Time {
-        self.time
+    fn next_block(&mut self) -> Result<Option<Block>, Error> {
+        self.next().transpose()
+    }
+
+    fn can_rewind(&self) -> bool {
+        true
+    }
+
+    fn rewind(&mut self) -> Result<(), Error> {
+        Self::rewind(self)
+    }
+
+    fn time(&self) -> Time {
+        Self::time(self)
+    }
+
+    fn place(&self) -> Option<MomentPlace> {
+        Some(Self::place(self))
     }
 }
 

@@ -11,10 +11,10 @@ use std::{
 use trandb_backup::changes::Position;
 
 use crate::{
+    archive::Origin as _,
     archive::{base::BaseReader, chain::Chain},
     error::Error,
     files::blocking,
-    restore::Origin as _,
 };
 
 /// The number of blocks of a base that one call reads. This bounds the wait of a follower that is stopping.

@@ -4,7 +4,7 @@ use trandb_backup::{Block, Contents, MIRROR_KEY, RESTORE_KEY};
 use trandb_client::{Client, RangeEntry, Value};
 
 use super::lock::LockedArchive;
-use crate::{archive::chain::Chain, error::Error, restore::Origin as _};
+use crate::{archive::Origin as _, archive::chain::Chain, error::Error};
 
 /// The most keys and the longest value of a sample.
 const KEYS_MAX: usize = 1_000;

@@ -27,62 +27,16 @@ pub use self::{
     record::RestoreRecord,
 };
 use crate::{
-    archive::{Moment, MomentPlace},
+    archive::Origin,
     blocks::{checked_entry_bytes, entry_bytes, groups},
     digest::{Digest, hash},
     error::{Error, RestoreError},
     mirror::{Consent, MirrorState, STATE_KEY, promote},
     rights::{check_may_read, lacks_right},
-    time::Time,
 };
 
 /// The number of transactions in flight. Each has at most 16 MiB.
 const CONCURRENCY: usize = 4;
-
-/// The keys that a restore reads. All methods may block for the disk.
-pub trait Origin {
-    /// A failure of the origin or of the restore.
-    type Error: From<Error>;
-
-    /// Returns the next block, or `None` at the end of a complete origin.
-    fn next_block(&mut self) -> Result<Option<Block>, Self::Error>;
-
-    /// Whether [`rewind`](Self::rewind) works. A pipe can be read only once.
-    fn can_rewind(&self) -> bool;
-
-    /// Returns to the first block.
-    fn rewind(&mut self) -> Result<(), Self::Error>;
-
-    /// The moment of the keys. It is asked for after the first call of [`next_block`](Self::next_block).
-    fn time(&self) -> Time;
-
-    /// The place of the moment in its archive; `None` for a single backup.
-    fn place(&self) -> Option<MomentPlace>;
-}
-
-impl Origin for Moment {
-    type Error = Error;
-
-    fn next_block(&mut self) -> Result<Option<Block>, Error> {
-        self.next().transpose()
-    }
-
-    fn can_rewind(&self) -> bool {
-        true
-    }
-
-    fn rewind(&mut self) -> Result<(), Error> {
-        Self::rewind(self)
-    }
-
-    fn time(&self) -> Time {
-        Self::time(self)
-    }
-
-    fn place(&self) -> Option<MomentPlace> {
-        Some(Self::place(self))
-    }
-}
 
 /// Writes the keys of `origin` into `target`, and verifies them. It continues an interrupted restore of the same
 /// origin whose claim has held ever since. `resume` decides about any other target that has a part of the keys.

@@ -188,7 +188,7 @@ impl World {
             2..=4 => {
                 self.singles
                     .save_regularly(source, &followed.archive(), now)
-                    .await
+                    .await;
             }
             _ => Singles::check_unreadable(source, followed, rng),
         }

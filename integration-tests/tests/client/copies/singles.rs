@@ -226,8 +226,8 @@ impl Singles {
         let includes_second = at.0.is_multiple_of(1_000) && !is_covered(at);
         let end = Time(at.0 + if includes_second { 999 } else { 0 });
         for (choice, limit) in [(Choice::Last, Time(u64::MAX)), (Choice::At(at, None), end)] {
-            let ends = verified.periods.iter().map(|period| period.last);
-            let last_moment = ends.filter(|end| *end <= limit).next_back();
+            let mut ends = verified.periods.iter().map(|period| period.last);
+            let last_moment = ends.rfind(|end| *end <= limit);
             let times = self
                 .files
                 .iter()
@@ -276,10 +276,10 @@ impl Singles {
         let file = self.files.iter().find(|file| file.path == path);
         let index = file.map_or_else(|| serial(keys).unwrap_or(0), |file| file.serial);
         let texts = |keys: &Keys| {
-            Vec::from_iter(
-                keys.iter()
-                    .map(|(key, (text, _))| (key.clone(), text.clone())),
-            )
+            let pairs = keys
+                .iter()
+                .map(|(key, (text, _))| (key.clone(), text.clone()));
+            pairs.collect::<Vec<_>>()
         };
         assert_eq!(texts(keys), texts(&source.states[index]));
         self.seen.add(match (file, choice) {

@@ -9,12 +9,14 @@ use std::{
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, SystemTime},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use tracing::{info, warn};
 use trandb_backup::{Contents, Decoder, SHRINKAGE_MAX, Series};
 use trandb_storage::{OpenError, private};
+
+use crate::clock::wall_clock;
 
 /// The name of a backup until it is complete. The next attempt replaces a leftover.
 const PARTIAL_NAME: &str = ".trandb-backup.partial";
@@ -219,6 +221,10 @@ pub(super) fn is_held_by_another(attempt: &Result<(), TryLockError>) -> bool {
     matches!(attempt, Err(TryLockError::WouldBlock))
 }
 
+pub(super) fn now() -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(wall_clock())
+}
+
 /// Returns the latest of the backups' `times` that does not lie in the future.
 pub(super) fn latest_backup(times: &[SystemTime], now: SystemTime) -> Option<SystemTime> {
     let past = times.iter().filter(|time| **time <= now + CLOCK_SKEW_MAX);
@@ -239,8 +245,6 @@ fn parse_file_name(name: &str) -> Option<SystemTime> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::UNIX_EPOCH;
-
     use trandb_backup::Encoder;
     use trandb_common::{Key, Value};
     use twox_hash::XxHash3_64;

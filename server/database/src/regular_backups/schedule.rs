@@ -4,7 +4,7 @@ use std::{
     num::NonZeroUsize,
     path::PathBuf,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::{Context as _, anyhow};
@@ -21,7 +21,7 @@ use trandb_common::Key;
 
 use super::{
     countdown::Countdown,
-    directory::{BackupDirectory, PartialBackup},
+    directory::{BackupDirectory, PartialBackup, now},
     ownership::Ownership,
     status::BackupStatus,
 };
@@ -302,8 +302,4 @@ async fn read_marks<S: Shards>(database: &Database<S>) -> anyhow::Result<Content
         }
     }
     Ok(contents)
-}
-
-pub(super) fn now() -> SystemTime {
-    UNIX_EPOCH + Duration::from_millis(wall_clock())
 }

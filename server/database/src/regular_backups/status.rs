@@ -7,7 +7,7 @@ use std::{
 
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{directory::BackupDirectory, schedule::now};
+use super::directory::{BackupDirectory, now};
 
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 

@@ -80,7 +80,8 @@ pub(super) fn verify(directory: &Path, json: bool) -> Result<(), Failure> {
     }
     output.finish()?;
     let defects: Vec<_> = verified.defects.into_iter().map(Failure::from).collect();
-    let all = Vec::from_iter(defects.iter().map(Failure::summary)).join("; ");
+    let summaries: Vec<_> = defects.iter().map(Failure::summary).collect();
+    let all = summaries.join("; ");
     match defects.first().map(|first| first.exit) {
         None => Ok(()),
         Some(Exit::Refused) => Err(Failure::refused(Refusal::InvalidBackup, all)

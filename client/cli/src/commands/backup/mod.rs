@@ -8,14 +8,15 @@ mod reading;
 mod rehearsal;
 mod repair;
 mod restore;
+mod restore_flags;
 mod summary;
 
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
-pub(crate) use self::restore::{Restore, restore};
 use self::summary::Notes;
+pub(crate) use self::{restore::restore, restore_flags::Restore};
 use super::following::Following;
 use crate::{
     context::Context,
