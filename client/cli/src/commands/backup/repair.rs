@@ -108,9 +108,10 @@ pub(super) async fn repair(
     let (saved, has_keys) = read(origin, &scope, options).await?;
     let Summary { time, taken_at, .. } = origin.summary();
     let mut found = compare(client, &scope, saved, Time::now().since(time)).await?;
+    let kept = found.keep_newer(options, &taken_at)?;
     // A file or a moment without keys may be meant to undo their creation, if the user has named it.
     let is_named = notes.from.is_none() || options.at.is_some() && origin.place().is_some();
-    if !has_keys && (found.surplus.is_empty() || !options.replace || !is_named) {
+    if !has_keys && (found.surplus.is_empty() || !is_named) {
         return Err(refuse_empty_state(&options.file, prefix, &taken_at).await);
     }
     if let Some(at) = options
@@ -128,7 +129,6 @@ pub(super) async fn repair(
             format!("--if-absent writes only missing keys; to go back that far, restore `{state}`");
         return Err(Failure::refused(Refusal::ChoiceNeeded, what).with_hint(hint));
     }
-    let kept = found.keep_newer(options, &taken_at)?;
     let mut skipped = Vec::new();
     if options.dry_run {
         found.rehearse(context).await?;
