@@ -390,7 +390,7 @@ tests:
           - exp_labels: {severity: warning, namespace: "a", job: "trandb"}
             exp_annotations:
               summary: "trandb has no backup of the last two intervals."
-              description: "`trandb doctor` or the log of the node with --backup-dir names the cause."
+              description: "The log of the node with --backup-dir names the cause, and so does `trandb doctor`."
 
   - interval: 1m
     input_series:

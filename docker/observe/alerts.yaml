@@ -186,7 +186,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} has no backup of the last two intervals."
-          description: "`trandb doctor` or the log of the node with --backup-dir names the cause."
+          description: "The log of the node with --backup-dir names the cause, and so does `trandb doctor`."
 
       # One process follows for the whole database: a node with --backup-follow, or `trandb backup --follow`. A time
       # in the future comes from a wrong clock, and proves nothing.
