@@ -54,7 +54,7 @@ Examples:
 
 /// Read and write the keys of a TranDB database, and administer the database
 #[derive(Debug, Parser)]
-#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_help = AFTER_HELP)]
+#[command(name = "trandb", version = env!("PROGRAM_VERSION"), after_long_help = AFTER_HELP)]
 #[command(max_term_width = help::WIDTH_MAX)]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -66,7 +66,10 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Parses the command line and the environment. Ends the process if they are not understood.
     pub(crate) fn read() -> Self {
-        let matches = help::with_groups(without_empty_variables(Self::command())).get_matches();
+        let program = || help::with_groups(without_empty_variables(Self::command()));
+        let matches = program().try_get_matches();
+        let matches =
+            matches.unwrap_or_else(|error| help::with_equivalent(error, program()).exit());
         let arguments = ineffective::refuse(&Self::command(), &matches)
             .and_then(|()| Self::from_arg_matches(&matches))
             .and_then(Self::with_endpoints);
@@ -282,5 +285,15 @@ mod tests {
     #[test]
     fn the_definition_is_consistent() {
         Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn equivalents_of_foreign_commands_are_understood() {
+        for (_, line) in help::EQUIVALENTS {
+            let words = ["trandb"].into_iter().chain(line.split(' '));
+            if let Err(error) = Arguments::try_parse_from(words) {
+                panic!("{line}: {error}");
+            }
+        }
     }
 }

@@ -1,41 +1,97 @@
-//! The list of commands in `trandb --help`, grouped by task. clap has headings only for options.
+//! The list of commands in `trandb --help`, grouped by task, and the hints for words that are no commands. clap has
+//! headings only for options.
+//!
+//! Tests: `args.rs` and `tests/it/usage.rs`.
 
 use std::fmt::Write as _;
 
-use clap::Command;
+use clap::{
+    Command, Error,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
 
-/// The headings, each with its commands.
+/// The tasks, each with its commands.
 const GROUPS: [(&str, &str); 7] = [
-    ("Commands to read", "get get-many list count watch snapshot"),
-    ("Commands to write", "put delete add append max ttl txn"),
-    ("Commands to coordinate", "lock elect session"),
+    ("to read", "get get-many list count watch snapshot"),
+    ("to write", "put delete add append max ttl txn"),
+    ("to coordinate", "lock elect session"),
+    ("to copy data", "backup restore export import mirror claim"),
     (
-        "Commands to copy data",
-        "backup restore export import mirror claim",
-    ),
-    (
-        "Commands to operate a database",
+        "to operate a database",
         "status doctor cluster slow limits token certs",
     ),
-    ("Commands to test a database", "bank verify"),
-    ("Commands for a terminal", "shell completions"),
+    ("to test a database", "bank verify"),
+    ("for a terminal", "shell completions"),
 ];
+
+/// Commands of Redis and etcd, in any case, each with the command line that takes their place.
+pub(crate) const EQUIVALENTS: [(&str, &str); 15] = [
+    ("get exists", "get KEY"),
+    ("mget", "get-many KEY1 KEY2"),
+    ("set put", "put KEY VALUE"),
+    ("setex", "put --ttl 60s KEY VALUE"),
+    ("setnx", "put --if-absent KEY VALUE"),
+    ("mset multi", "txn"),
+    ("del unlink", "delete KEY"),
+    ("expire pexpire", "ttl KEY 60s"),
+    ("ttl pttl", "ttl KEY"),
+    ("persist", "ttl KEY --remove"),
+    ("incr incrby", "add KEY 1"),
+    ("decr decrby", "add KEY -1"),
+    ("keys scan", "list PREFIX"),
+    ("dbsize", "count"),
+    ("lease", "session open --ttl 60s"),
+];
+
+const AFTER_SHORT_HELP: &str = "\
+`trandb help put` explains the command `put`. `trandb --help` describes all
+commands, the options for tokens and TLS, and the exit codes.";
 
 /// The widest line of a help, in columns.
 pub(crate) const WIDTH_MAX: usize = 100;
 
-/// Replaces the list of commands by the groups. It hides the commands, so the result is of no use for completions.
+/// Replaces the list of commands by the groups. `-h` only names the commands, so that it fits on one screen.
+///
+/// The commands are hidden, so the result is of no use for completions.
 pub(crate) fn with_groups(program: Command) -> Command {
     let style = *program.get_styles().get_header();
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, names) in GROUPS {
+    let (mut short, mut long) = (format!("{style}Commands:{style:#}"), Vec::new());
+    for (task, names) in GROUPS {
+        let _ = write!(short, "\n  {task:22} {}", names.replace(' ', ", "));
         let rows = list_commands(&program, names);
-        let _ = write!(template, "\n{style}{heading}:{style:#}\n{rows}");
+        long.push(format!(
+            "{style}Commands {task}:{style:#}\n{}",
+            rows.trim_end()
+        ));
     }
     program
         .override_usage("trandb [OPTIONS] <COMMAND>\n       trandb help <COMMAND>")
-        .help_template(template + "\n{all-args}{after-help}")
+        .help_template("{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}")
+        .before_help(short)
+        .before_long_help(long.join("\n\n"))
+        .after_help(AFTER_SHORT_HELP)
+        .mut_args(|option| {
+            let is_credential = option.get_help_heading() == Some("Credentials");
+            option.hide_short_help(is_credential)
+        })
         .mut_subcommands(|command| command.hide(true))
+}
+
+/// Replaces clap's guess by the equivalent, if the unknown command in `error` is one of Redis or etcd.
+pub(crate) fn with_equivalent(mut error: Error, program: Command) -> Error {
+    // The error does not tell `trandb del` from `trandb session del`. Only the former passes this parser.
+    if error.kind() == ErrorKind::InvalidSubcommand
+        && let Ok(matches) = program.allow_external_subcommands(true).try_get_matches()
+        && let Some(word) = matches.subcommand_name()
+        && let Some((_, line)) = EQUIVALENTS
+            .iter()
+            .find(|(words, _)| words.split(' ').any(|it| it.eq_ignore_ascii_case(word)))
+    {
+        let tip = format!("use `trandb {line}`").into();
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
+    }
+    error
 }
 
 /// Formats the commands with these `names` as clap does.

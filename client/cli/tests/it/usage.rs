@@ -2,7 +2,7 @@
 
 use crate::{
     fake::{Fake, no_server},
-    run::{Ran, command, trandb, trandb_at},
+    run::{Ran, command, trandb, trandb_at, trandb_fed},
 };
 
 #[test]
@@ -23,6 +23,44 @@ fn help_lists_every_command_in_one_group() {
         let row = format!("\n  {} ", command.get_name());
         assert_eq!(groups.matches(&row).count(), 1, "{row} in:\n{help}");
     }
+}
+
+#[test]
+fn short_help_names_every_command_on_one_screen() {
+    let output = command(&["-h"]).env("COLUMNS", "80").output();
+    let help = Ran::from(output.expect("it runs")).ok();
+    assert!(help.lines().count() < 50, "{help}");
+    assert!(help.lines().all(|line| line.len() <= 80), "{help}");
+    let (groups, _) = help.split_once("\nOptions").expect("options");
+    let words: Vec<_> = groups.split([' ', ',', '\n']).collect();
+    for command in trandb_cli::command().get_subcommands() {
+        assert!(words.contains(&command.get_name()), "{help}");
+    }
+}
+
+#[test]
+fn commands_of_redis_and_etcd_get_their_equivalent() {
+    let url = no_server();
+    for (line, tip) in [
+        ("set a 1", "use `trandb put KEY VALUE`"),
+        ("del a", "use `trandb delete KEY`"),
+        ("expire a 10", "use `trandb ttl KEY 60s`"),
+        ("TTL a", "use `trandb ttl KEY`"),
+        ("incr a", "use `trandb add KEY 1`"),
+        ("keys a*", "use `trandb list PREFIX`"),
+        ("delte a", "'delete'"),
+    ] {
+        let words: Vec<_> = line.split(' ').collect();
+        let in_shell = trandb_fed(&url, &["shell"], line.as_bytes());
+        for ran in [trandb_at(&url, &words), in_shell] {
+            let stderr = ran.fails_with(2);
+            let tips: Vec<_> = stderr.lines().filter(|it| it.contains("tip:")).collect();
+            assert!(matches!(tips[..], [only] if only.contains(tip)), "{stderr}");
+        }
+    }
+    // A session is not deleted like a key.
+    let stderr = trandb(&["session", "del"]).fails_with(2);
+    assert!(!stderr.contains("delete"), "{stderr}");
 }
 
 #[test]
