@@ -8,7 +8,7 @@ use trandb_access::trial;
 
 use crate::{
     failure::Failure,
-    io::{escape, output::Output, print::as_json},
+    io::{escape, print::print_text_or_json},
     options::files::no_stream,
 };
 
@@ -68,18 +68,11 @@ pub(crate) fn run(options: &Certs, json: bool) -> Result<(), Failure> {
             )
         })?;
     let hosts = [&trial::LOOPBACK_HOSTS.map(str::to_owned), &host[..]].concat();
-    let mut output = Output::stdout();
-    if json {
-        output.write(&as_json(
-            &json!({ "files": files, "hosts": hosts, "days": days }),
-        )?)?;
-    } else {
-        let directory = escape::line(directory.as_os_str().as_encoded_bytes());
-        let text = format!(
-            "{directory} has certificates for {}, valid for {days} days. In that directory:\n{USAGE}",
-            hosts.join(", ")
-        );
-        output.write(text.as_bytes())?;
-    }
-    output.finish()
+    let directory = escape::line(directory.as_os_str().as_encoded_bytes());
+    let text = format!(
+        "{directory} has certificates for {}, valid for {days} days. In that directory:\n{USAGE}",
+        hosts.join(", ")
+    );
+    let fields = json!({ "files": files, "hosts": hosts, "days": days });
+    print_text_or_json(json, &text, &fields)
 }

@@ -9,7 +9,6 @@ use std::{
 };
 
 use clap::{ArgGroup, Args};
-use serde::Serialize;
 use serde_json::json;
 use trandb_client::{Entry, Error, Key, KeyInfo, SessionId, Ttl, Value, Version};
 use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
@@ -25,7 +24,7 @@ use crate::{
     io::{
         escape,
         output::Output,
-        print::{as_json, entry_fields, show},
+        print::{entry_fields, print, show},
         source::{Source, cannot_read},
     },
     options::times::parse_ttl,
@@ -241,25 +240,11 @@ pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
         return Ok(());
     }
     // The write has happened even if its output fails.
-    say_version(&put.key, version, context.json).map_err(|failure| {
+    let fields = json!({ "key": put.key, "version": version });
+    print(context, version, &fields).map_err(|failure| {
         let hint = format!("the value is written, as {version}");
         failure.with_outcome(Outcome::Committed).with_hint(hint)
     })
-}
-
-fn say_version(key: &Key, version: Version, as_json: bool) -> Result<(), Failure> {
-    #[derive(Serialize)]
-    struct Written<'a> {
-        key: &'a Key,
-        version: Version,
-    }
-    let mut output = Output::stdout();
-    if as_json {
-        output.write(&self::as_json(&Written { key, version })?)?;
-    } else {
-        output.write(format!("{version}\n").as_bytes())?;
-    }
-    output.finish()
 }
 
 pub(crate) fn value_of(argument: Option<OsString>, file: Option<&Path>) -> Result<Value, Failure> {

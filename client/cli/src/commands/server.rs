@@ -8,55 +8,48 @@ use serde_json::json;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{output::Output, print::as_json},
+    io::print::{print, print_text_or_json},
     options::global::Global,
 };
 
 pub(crate) async fn limits(context: &Context) -> Result<(), Failure> {
     let limits = context.client.limits().await?;
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(&limits)?)?;
-    } else {
-        let rows = [
-            ("longest key", limits.key_bytes_max as u64, "bytes"),
-            ("largest value", limits.value_bytes_max as u64, "bytes"),
-            ("longest wait for a lock", limits.lock_wait_ms_max, "ms"),
-            (
-                "keys in a page, default",
-                limits.list_limit_default as u64,
-                "keys",
-            ),
-            (
-                "keys in a page, at most",
-                limits.list_limit_max as u64,
-                "keys",
-            ),
-            (
-                "operations together",
-                limits.transaction_operations_max as u64,
-                "in a transaction",
-            ),
-            (
-                "keys and values together",
-                limits.transaction_bytes_max as u64,
-                "bytes in a transaction",
-            ),
-            (
-                "longest transaction",
-                limits.transaction_timeout_ms_max,
-                "ms",
-            ),
-            ("memory", limits.memory_bytes_max, "bytes"),
-            ("bodies in flight", limits.in_flight_bytes_max, "bytes"),
-            ("connections", limits.connections_max as u64, ""),
-        ];
-        for (what, most, unit) in rows {
-            let row = format!("{what:<24} {most:>14} {unit}");
-            output.write(format!("{}\n", row.trim_end()).as_bytes())?;
-        }
-    }
-    output.finish()
+    let rows = [
+        ("longest key", limits.key_bytes_max as u64, "bytes"),
+        ("largest value", limits.value_bytes_max as u64, "bytes"),
+        ("longest wait for a lock", limits.lock_wait_ms_max, "ms"),
+        (
+            "keys in a page, default",
+            limits.list_limit_default as u64,
+            "keys",
+        ),
+        (
+            "keys in a page, at most",
+            limits.list_limit_max as u64,
+            "keys",
+        ),
+        (
+            "operations together",
+            limits.transaction_operations_max as u64,
+            "in a transaction",
+        ),
+        (
+            "keys and values together",
+            limits.transaction_bytes_max as u64,
+            "bytes in a transaction",
+        ),
+        (
+            "longest transaction",
+            limits.transaction_timeout_ms_max,
+            "ms",
+        ),
+        ("memory", limits.memory_bytes_max, "bytes"),
+        ("bodies in flight", limits.in_flight_bytes_max, "bytes"),
+        ("connections", limits.connections_max as u64, ""),
+    ];
+    let rows = rows.map(|(what, most, unit)| format!("{what:<24} {most:>14} {unit}"));
+    let lines = rows.each_ref().map(|row| row.trim_end());
+    print(context, lines.join("\n"), &limits)
 }
 
 /// Probes all endpoints at once, so that a silent one delays no other. Fails if none responds.
@@ -81,13 +74,8 @@ async fn is_any_ready(context: &Context, global: &Global) -> Result<bool, Failur
 
 pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Failure> {
     let ready = is_any_ready(context, global).await?;
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(&json!({ "ready": ready }))?)?;
-    } else if ready {
-        output.write(b"ready\n")?;
-    }
-    output.finish()?;
+    let text = if ready { "ready\n" } else { "" };
+    print_text_or_json(context.json, text, &json!({ "ready": ready }))?;
     if ready {
         Ok(())
     } else {

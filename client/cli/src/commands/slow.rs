@@ -8,7 +8,7 @@ use trandb_client::slow::SlowRequest;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{escape, output::Output, print::as_json, table::table},
+    io::{escape, print::print, table::print_rows},
 };
 
 #[derive(Debug, Args)]
@@ -25,24 +25,15 @@ pub(crate) async fn run(context: &Context, options: &Slow) -> Result<(), Failure
             .with_hint("start the server with --slow-log 50ms"));
     };
     let latest = &report.requests[report.requests.len().saturating_sub(options.limit.into())..];
-    let mut output = Output::stdout();
-    if context.json {
-        for request in latest {
-            output.write(&as_json(request)?)?;
-        }
-    } else if latest.is_empty() {
-        output.write(format!("no request has taken {threshold:?} or longer\n").as_bytes())?;
-    } else {
-        output.write(
-            table(
-                ["TIME", "MS", "STATUS", "REQUEST", "STAGES (MS)"],
-                &[1],
-                latest.iter().map(row),
-            )
-            .as_bytes(),
-        )?;
+    if latest.is_empty() && !context.json {
+        return print(
+            context,
+            format!("no request has taken {threshold:?} or longer"),
+            &(),
+        );
     }
-    output.finish()
+    let head = ["TIME", "MS", "STATUS", "REQUEST", "STAGES (MS)"];
+    print_rows(context, head, &[1], latest, row)
 }
 
 fn row(request: &SlowRequest) -> [String; 5] {

@@ -17,7 +17,7 @@ use trandb_access::{
 
 use crate::{
     failure::Failure,
-    io::{escape, output::Output, print::as_json, progress},
+    io::{escape, print::print_text_or_json, progress},
     options::files::no_stream,
 };
 
@@ -117,18 +117,15 @@ pub(crate) fn run(TokenCommand::New(options): TokenCommand, json: bool) -> Resul
     {
         progress::say(format!("warning: {}\n", escape::message(&warning)).as_bytes());
     }
-    let mut output = Output::stdout();
-    output.write(&if json {
-        as_json(&json!({ "token": token, "line": entry.to_string() }))?
-    } else if options.append.is_some() {
-        format!("{token}\n").into()
+    let text = if options.append.is_some() {
+        format!("{token}\n")
     } else {
         format!(
             "The token, shown only now:\n{token}\n\nThe line for the file of --tokens:\n{entry}\n"
         )
-        .into()
-    })?;
-    output.finish()
+    };
+    let fields = json!({ "token": token, "line": entry.to_string() });
+    print_text_or_json(json, &text, &fields)
 }
 
 /// Appends to a valid file of tokens: the server would ignore an invalid one. Returns the earlier entries.

@@ -12,12 +12,21 @@ pub(crate) fn print(
     text: impl std::fmt::Display,
     json: &impl Serialize,
 ) -> Result<(), Failure> {
+    print_text_or_json(context.json, &format!("{text}\n"), json)
+}
+
+/// Prints a result: `json` in one line if `is_json`, else `text` as it is.
+pub(crate) fn print_text_or_json(
+    is_json: bool,
+    text: &str,
+    json: &impl Serialize,
+) -> Result<(), Failure> {
     let mut output = Output::stdout();
-    output.write(&if context.json {
-        as_json(json)?
+    if is_json {
+        output.write(&as_json(json)?)?;
     } else {
-        format!("{text}\n").into_bytes()
-    })?;
+        output.write(text.as_bytes())?;
+    }
     output.finish()
 }
 

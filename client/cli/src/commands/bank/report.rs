@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::transfers::{Done, Load};
 use crate::{
     failure::Failure,
-    io::{output::Output, print::as_json, progress::per_second},
+    io::{print::print_text_or_json, progress::per_second},
 };
 
 #[derive(Serialize)]
@@ -50,13 +50,7 @@ impl Report {
     }
 
     pub(super) fn print(&self, as_json: bool) -> Result<(), Failure> {
-        let mut output = Output::stdout();
-        if as_json {
-            output.write(&self::as_json(self)?)?;
-        } else {
-            output.write(self.table().as_bytes())?;
-        }
-        output.finish()
+        print_text_or_json(as_json, &self.table(), self)
     }
 
     fn table(&self) -> String {

@@ -21,7 +21,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Outcome},
     io::{
-        escape, export_format::Payload, interrupt::Interrupt, output::Output, print::as_json,
+        escape, export_format::Payload, interrupt::Interrupt, print::print_text_or_json,
         progress::format_key_count, source::cannot_read, text::Text,
     },
     options::files::InputFile,
@@ -204,13 +204,8 @@ fn show(
     body: &Body,
     committed: &Committed,
 ) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(&Shown::of(id, committed))?)?;
-    } else {
-        output.write(table(id, body, committed).as_bytes())?;
-    }
-    output.finish()
+    let text = table(id, body, committed);
+    print_text_or_json(context.json, &text, &Shown::of(id, committed))
 }
 
 /// The JSON form.

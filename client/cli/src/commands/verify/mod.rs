@@ -31,7 +31,7 @@ use trandb_verify::{CancellationToken, Control, Report, SetupError, Suite, Verdi
 use self::files::Saved;
 use crate::{
     failure::{Exit, Failure},
-    io::{escape, interrupt::Interrupt, output::Output, progress::Bar},
+    io::{escape, interrupt::Interrupt, print::print_text_or_json, progress::Bar},
     options::{files::no_stream, global::Global, times::time_limit},
 };
 
@@ -211,14 +211,7 @@ async fn run(global: &Global, options: &Options) -> Result<Summary, Failure> {
 }
 
 fn print(summary: &Summary, as_json: bool) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if as_json {
-        let line = crate::io::json::to_line(&json::summary(summary));
-        output.write(&line.map_err(|error| Failure::internal(&error))?)?;
-    } else {
-        output.write(summary.to_string().as_bytes())?;
-    }
-    output.finish()
+    print_text_or_json(as_json, &summary.to_string(), &json::summary(summary))
 }
 
 /// Runs the command of `--while`. Its output goes to standard error, which keeps the result clean.
