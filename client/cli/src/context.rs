@@ -1,6 +1,6 @@
 //! The client and the output format, shared by all commands.
 
-use std::{cell::OnceCell, time::Duration};
+use std::{cell::OnceCell, slice, time::Duration};
 
 use tokio::time::timeout;
 use trandb_client::{Client, Endpoint, RetryPolicy};
@@ -28,8 +28,10 @@ impl Context {
 
     fn with_try_timeout(global: &Global, try_timeout: Option<Duration>) -> Result<Self, Failure> {
         let credentials = global.credentials.load()?;
+        let (endpoints, retries) = (&global.endpoint, global.retries);
+        let client = build_client(global, &credentials, endpoints, retries, try_timeout)?;
         Ok(Self {
-            client: build_client(global, &credentials, global.retries, try_timeout)?,
+            client,
             credentials,
             json: global.json,
         })
@@ -37,7 +39,8 @@ impl Context {
 
     /// Returns a client that tries each endpoint only once, for a request that is not worth a wait.
     pub(crate) fn client_without_retries(&self, global: &Global) -> Result<Client, Failure> {
-        build_client(global, &self.credentials, 0, global.try_timeout())
+        let try_timeout = global.try_timeout();
+        build_client(global, &self.credentials, &global.endpoint, 0, try_timeout)
     }
 
     /// Returns a client of one endpoint, without retries.
@@ -46,16 +49,16 @@ impl Context {
         global: &Global,
         endpoint: &Endpoint,
     ) -> Result<Client, Failure> {
-        self.client_without_retries(&Global {
-            endpoint: vec![endpoint.clone()],
-            ..global.clone()
-        })
+        let (endpoints, try_timeout) = (slice::from_ref(endpoint), global.try_timeout());
+        build_client(global, &self.credentials, endpoints, 0, try_timeout)
     }
 }
 
-fn build_client(
+/// Returns a client of the `endpoints` with the time limit of `global`.
+pub(crate) fn build_client(
     global: &Global,
     credentials: &Credentials,
+    endpoints: &[Endpoint],
     retries: u32,
     try_timeout: Option<Duration>,
 ) -> Result<Client, Failure> {
@@ -64,7 +67,7 @@ fn build_client(
     if let Some(try_timeout) = try_timeout {
         builder = builder.try_timeout(try_timeout);
     }
-    for endpoint in &global.endpoint {
+    for endpoint in endpoints {
         builder = builder.endpoint(endpoint.to_string());
     }
     Ok(credentials.apply(builder).build()?)

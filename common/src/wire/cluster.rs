@@ -98,8 +98,8 @@ pub struct GroupStatus {
     pub changing: bool,
     /// The number of log entries that the replica has not applied yet.
     pub lag: u64,
-    /// Leader only: the number of log entries that each other replica lacks; `null` if it lacks the
-    /// whole log.
+    /// Leader only: the number of log entries that each other replica lacks; `null` if the leader does not
+    /// know it.
     #[serde(deserialize_with = "by_node")]
     pub lagging: BTreeMap<u64, Option<u64>>,
     /// Whether the group has a leader, can commit, has no membership change, and this replica votes if it

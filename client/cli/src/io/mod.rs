@@ -11,3 +11,4 @@ pub(super) mod progress;
 pub(super) mod source;
 pub(super) mod table;
 pub(super) mod text;
+pub(super) mod words;

@@ -115,8 +115,7 @@ fn status_works_without_the_claims_and_does_not_retry() {
         let fake = server_with_claims();
         fake.answer_path("/claims", refusal(code, reason));
         let text = trandb_at(&fake.url(), &["cluster", "status"]).ok();
-        assert!(text.starts_with(RUNS_ALONE), "{text}");
-        assert_eq!(text.contains("claims are unknown"), claims.is_null());
+        assert_eq!(text, RUNS_ALONE);
         let requests = fake.requests().into_iter();
         assert_eq!(requests.filter(|it| it == "GET /claims ").count(), 1);
         let status = json_of(&trandb_at(&fake.url(), &["cluster", "status", "--json"]).ok());

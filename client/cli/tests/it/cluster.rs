@@ -172,7 +172,7 @@ fn recovery_needs_confirmation() {
     let text = recover(&["n1", "n 2", "--yes"]).ok();
     assert_eq!(
         text,
-        "the members' group continues from its replica at n1, in epoch 2\n\
+        "the members group continues from its replica at n1, in epoch 2\n\
          shard 3 starts empty, since no replica was left, at (node 99), in epoch 2\n"
     );
     let text = recover(&["n1", "--yes"]).ok();
@@ -227,6 +227,33 @@ fn member_that_is_not_up_fails_the_status_and_holds_no_copy() {
         ];
         let expected = if state == Up { [0, 0] } else { [5, 4] };
         assert_eq!(codes, expected.map(Some), "{state:?}");
+    }
+}
+
+#[test]
+fn status_begins_with_the_cause_and_advises_what_can_work() {
+    use MemberState::{Dead, Left, Silent, Up};
+    const LOST: &str = "n2, n3 are down or cut off, so there is no majority for shard 0";
+    let fake = Fake::start();
+    for (states, leader, cause) in [
+        ([Up, Silent, Up], Some(1), "n2 is not up"),
+        ([Up, Silent, Up], None, "n2 is not up"),
+        ([Up, Left, Left], Some(1), "n2, n3 are not up"),
+        ([Up, Left, Left], None, LOST),
+        ([Up, Silent, Dead], Some(1), LOST),
+    ] {
+        let mut status = cluster_of(&states);
+        status.groups[0].leader = leader;
+        let mut intact = cluster(true).groups.remove(0);
+        intact.shard = Some(1);
+        status.groups.push(intact);
+        fake.set_cluster(status);
+        let ran = trandb_at(&fake.url(), &["cluster", "status"]);
+        let stdout = String::from_utf8_lossy(&ran.stdout);
+        assert_eq!(stdout.lines().next(), Some(cause));
+        let stderr = ran.fails_with(5);
+        let advice = ["recover", "remove"].map(|word| stderr.contains(word));
+        assert_eq!(advice, [cause == LOST, cause != LOST], "{stderr}");
     }
 }
 

@@ -6,10 +6,13 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use wiremock::{
     Mock, MockServer, ResponseTemplate,
-    matchers::{header, method, path},
+    matchers::{header, method, path, query_param},
 };
 
-use crate::run::{Ran, trandb_at};
+use crate::{
+    fake::server_that_hangs_up,
+    run::{Ran, trandb_at},
+};
 
 /// Three servers that respond to reads with the token.
 struct Nodes {
@@ -18,7 +21,8 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Starts healthy nodes. `change` edits the responses of each one, by their paths.
+    /// Starts healthy nodes. `change` edits the responses of each one, by their paths. The path
+    /// `/cluster?probe` has the view after a probe.
     fn start(change: impl Fn(u64, &mut Value)) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let start = |_| runtime.block_on(MockServer::builder().start());
@@ -45,11 +49,18 @@ impl Nodes {
             });
             change(node, &mut responses);
             for (route, body) in responses.as_object().expect("by path") {
-                let mock = Mock::given(method("GET"))
-                    .and(path(route))
+                let (mock, priority) = match route.strip_suffix("?probe") {
+                    Some(route) => (
+                        Mock::given(path(route)).and(query_param("probe", "true")),
+                        1,
+                    ),
+                    None => (Mock::given(path(route)), 2),
+                };
+                let mock = mock
+                    .and(method("GET"))
                     .and(header("authorization", "Bearer secret"))
                     .respond_with(ResponseTemplate::new(200).set_body_json(body));
-                runtime.block_on(mock.mount(server));
+                runtime.block_on(mock.with_priority(priority).mount(server));
             }
         }
         Self { servers, runtime }
@@ -89,16 +100,72 @@ fn warnings_fail_only_under_strict() {
 }
 
 #[test]
-fn stranger_at_the_address_of_a_member_is_a_problem() {
+fn stranger_at_the_address_of_a_member_is_not_examined() {
     let nodes = Nodes::start(|node, responses| responses["/cluster"]["node"] = node.min(2).into());
-    let ran = nodes.doctor(&[]);
-    let summary = summary(&ran);
+    let summary = summary(&nodes.doctor(&[]));
     assert_eq!(summary[0], json!(["n1", "n2"]));
     assert_eq!(
         summary[1][0],
-        json!(["problem", "node_unreachable", ["n3"]])
+        json!(["warning", "node_unreachable", ["n3"]])
     );
+}
+
+/// Lets n1 advertise addresses for the other nodes at which nothing responds.
+fn behind_a_tunnel(_: u64, responses: &mut Value) {
+    let address = server_that_hangs_up().replace("http://", "");
+    for index in [1, 2] {
+        responses["/cluster"]["members"][index]["address"] = address.as_str().into();
+    }
+}
+
+#[test]
+fn nodes_behind_a_tunnel_are_a_warning() {
+    let ran = Nodes::start(behind_a_tunnel).doctor(&["--retries=0"]);
+    assert_eq!(
+        summary(&ran)[1][0],
+        json!(["warning", "node_unreachable", ["n2", "n3"]])
+    );
+    ran.ok();
+}
+
+#[test]
+fn nodes_that_have_just_failed_are_a_problem() {
+    let nodes = Nodes::start(|node, responses| {
+        behind_a_tunnel(node, responses);
+        let mut probed = responses["/cluster"].clone();
+        probed["members"][2]["state"] = "silent".into();
+        responses["/cluster?probe"] = probed;
+    });
+    let ran = nodes.doctor(&["--retries=0"]);
+    assert_eq!(summary(&ran)[1][0], json!(["problem", "node_down", ["n3"]]));
     ran.fails_with(9);
+}
+
+#[test]
+fn node_without_its_data_counts_once_and_hides_no_member() {
+    let nodes = Nodes::start(|node, responses| {
+        if node == 1 {
+            responses["/cluster"]["node"] = Value::Null;
+            responses["/cluster"]["members"] = json!([]);
+        }
+    });
+    let both = format!("{},{}", nodes.servers[0].uri(), nodes.servers[1].uri());
+    let ran = trandb_at(&both, &["doctor", "--json", "--token", "secret"]);
+    assert_eq!(summary(&ran)[0], json!(["n1", "n2", "n3"]));
+}
+
+#[test]
+fn logged_error_names_the_address_of_its_node() {
+    let nodes = Nodes::start(|_, responses| {
+        let line =
+            json!({ "time_ms": 1, "level": "ERROR", "text": "http://this-node: no response" });
+        responses["/diagnostics"] = json!({
+            "version": "1.0.0", "time_ms": 1, "in_doubt": [], "log": [line], "settings": {},
+        });
+    });
+    let report = nodes.doctor(&[]).ok();
+    let expected = format!("{}: no response", nodes.servers[1].uri());
+    assert!(report.contains(&expected), "{report}");
 }
 
 #[test]

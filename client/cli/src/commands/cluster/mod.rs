@@ -3,12 +3,11 @@
 //! Tests: at the end of this file and in `tests/it/cluster.rs`.
 
 mod distribution;
+pub(crate) mod outage;
 mod preview;
 pub(crate) mod replicas;
 pub(crate) mod reshard;
 pub(crate) mod shrink;
-
-use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, builder::NonEmptyStringValueParser};
 use serde::Serialize;
@@ -19,11 +18,17 @@ use trandb_client::{
     },
 };
 
+use self::outage::{RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject};
 use super::claim;
 use crate::{
     context::Context,
     failure::{Exit, Failure},
-    io::{escape, output::Output, print::as_json, table::table},
+    io::{
+        escape,
+        output::Output,
+        print::{as_json, print, print_text_or_json},
+        table::table,
+    },
     options::global::Global,
 };
 
@@ -93,62 +98,51 @@ pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Fai
     let status = &overview.report.status;
     // The claims need all shards, and the status is most urgent while a shard is down.
     let claims = claim::list_for_report(&context.client_without_retries(global)?).await;
-    print_status(context, &overview, &claims)?;
-    if let Some(problem) = overview.problems.first() {
-        let what = escape::message(&format!("{}: {}", problem.member, problem.detail));
-        return Err(Failure::new(Exit::RetryLater, what));
+    let absence = absence(&overview);
+    let mut text = describe(&overview, claims.as_deref().unwrap_or_default());
+    if let Some((cause, _)) = &absence {
+        text = format!("{}\n\n{text}", escape::message(cause));
     }
-    if !status.clustered && !context.client.is_ready().await? {
-        let what = "the server is not ready: `trandb doctor` names the cause";
-        return Err(Failure::new(Exit::RetryLater, what));
-    }
-    if !status.ready {
-        let what = "the responding node is not ready: it is not a voter yet, a group has no leader, or replicas differ";
-        let has_no_leader = |group: &GroupStatus| group.leader.is_none();
-        let is_lost = status.groups.iter().any(has_no_leader) && !status.members.iter().all(is_up);
-        let remedy = if is_lost {
-            ": restart the members that are not up; if they had the only copies, see \
-             `trandb cluster recover --help`"
-        } else {
-            ""
-        };
-        Err(Failure::new(Exit::RetryLater, format!("{what}{remedy}")))
-    } else if !status.members.iter().all(is_up) {
-        let what = "some members are not up";
+    let fields = Status {
+        overview: &overview,
+        claims: claims.as_deref().ok(),
+    };
+    print_text_or_json(context.json, &text, &fields)?;
+    if let Some((cause, remedy)) = absence {
+        Err(Failure::new(Exit::RetryLater, cause).with_hint(remedy))
+    } else if let Some(problem) = overview.problems.first() {
+        let what = format!("{}: {}", problem.member, problem.detail);
+        Err(Failure::new(Exit::RetryLater, what))
+    } else if !status.ready || !status.clustered && !context.client.is_ready().await? {
+        let what = "the responding server is not ready: `trandb doctor` names the cause";
         Err(Failure::new(Exit::RetryLater, what))
     } else {
         Ok(())
     }
 }
 
-fn print_status(
-    context: &Context,
-    overview: &ClusterOverview,
-    claims: &Result<Vec<Claim>, Failure>,
-) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if context.json {
-        let claims = claims.as_deref().ok();
-        output.write(&as_json(&Status { overview, claims })?)?;
-        return output.finish();
+/// Describes the nodes that are not up, with the remedy. Returns `None` if all are up.
+fn absence(overview: &ClusterOverview) -> Option<(String, &'static str)> {
+    let status = &overview.report.status;
+    if let Some(cause) = lost_majority(status, &overview.removed, |_| false) {
+        return Some((cause, RESTART_OR_RECOVER));
     }
-    let claims = paragraph(&match claims {
-        Ok(claims) => claims.iter().map(claim::describe).collect(),
-        Err(failure) => vec![format!("the claims are unknown: {}", failure.summary())],
-    });
-    let text = if overview.report.status.clustered {
-        format!(
-            "{}\n\n{}\n{}{claims}{}",
-            summary(overview),
-            members_table(overview),
-            groups_table(overview),
-            problems(overview)
-        )
-    } else {
-        format!("{RUNS_ALONE}{claims}")
-    };
-    output.write(text.as_bytes())?;
-    output.finish()
+    let absent = status.members.iter().filter(|member| !is_up(member));
+    let names: Vec<_> = absent.map(|member| member.name.clone()).collect();
+    (!names.is_empty()).then(|| (format!("{} not up", subject(&names)), RESTART_OR_REMOVE))
+}
+
+fn describe(overview: &ClusterOverview, claims: &[Claim]) -> String {
+    let claims = paragraph(claims.iter().map(claim::describe));
+    if !overview.report.status.clustered {
+        return format!("{RUNS_ALONE}{claims}");
+    }
+    if overview.report.status.members.is_empty() {
+        return summary(overview) + "\n";
+    }
+    let (members, groups) = (members_table(overview), groups_table(overview));
+    let (summary, problems) = (summary(overview), problems(overview));
+    format!("{summary}\n\n{members}\n{groups}{claims}{problems}")
 }
 
 /// The number of replicas of a shard.
@@ -162,11 +156,7 @@ pub(crate) fn copies(status: &ClusterStatus) -> usize {
 
 /// The number of shards that a node knows of.
 pub(crate) fn shard_count(status: &ClusterStatus) -> usize {
-    status
-        .groups
-        .iter()
-        .filter(|group| group.shard.is_some())
-        .count()
+    status.groups.iter().filter(|it| it.shard.is_some()).count()
 }
 
 /// The number of shards that the cluster is to have, while it has fewer.
@@ -189,10 +179,8 @@ pub(crate) async fn members(context: &Context) -> Result<(), Failure> {
         for member in &status.members {
             output.write(&as_json(member)?)?;
         }
-    } else if !status.clustered {
-        output.write(RUNS_ALONE.as_bytes())?;
     } else if status.members.is_empty() {
-        output.write((summary(&overview) + "\n").as_bytes())?;
+        output.write(describe(&overview, &[]).as_bytes())?;
     } else {
         output.write(members_table(&overview).as_bytes())?;
     }
@@ -227,10 +215,7 @@ pub(crate) async fn remove(context: &Context, remove: &Remove) -> Result<(), Fai
 pub(crate) async fn transfer(context: &Context, transfer: &Transfer) -> Result<(), Failure> {
     let Transfer { to, shard } = transfer;
     context.client.transfer(*shard, to).await?;
-    let group = shard.map_or_else(
-        || "the members".to_owned(),
-        |shard| format!("shard {shard}"),
-    );
+    let group = group_name(*shard);
     done(context, &format!("{} leads {group}", escape::message(to)))
 }
 
@@ -280,40 +265,25 @@ pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), 
         .recover_allowing_empty(dead, allow_empty)
         .await?;
     let overview = context.client.cluster_overview().await?;
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(&groups)?)?;
-        return output.finish();
-    }
     if groups.is_empty() {
-        output.write(b"No group needs recovery: each has a leader, or can elect one.\n")?;
+        let text = "No group needs recovery: each has a leader, or can elect one.";
+        return print(context, text, &groups);
     }
-    let names = Names::new(&overview);
-    for group in &groups {
-        let what = match group.shard {
-            Some(shard) => format!("shard {shard}"),
-            None => "the members' group".to_owned(),
-        };
-        let by = names.of(group.node);
+    let names = Names(&overview);
+    let lines = groups.iter().map(|group| {
+        let (what, by) = (group_name(group.shard), names.of(group.node));
         let of = if group.empty {
             "starts empty, since no replica was left, at"
         } else {
             "continues from its replica at"
         };
-        let line = format!("{what} {of} {by}, in epoch {}\n", group.epoch);
-        output.write(line.as_bytes())?;
-    }
-    output.finish()
+        format!("{what} {of} {by}, in epoch {}", group.epoch)
+    });
+    print(context, lines.collect::<Vec<_>>().join("\n"), &groups)
 }
 
 pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {
-    let mut output = Output::stdout();
-    if context.json {
-        output.write(&as_json(&serde_json::json!({ "done": true }))?)?;
-    } else {
-        output.write(format!("{text}\n").as_bytes())?;
-    }
-    output.finish()
+    print(context, text, &serde_json::json!({ "done": true }))
 }
 
 /// Whether the leader of a group is silent, or half of its voters are. The group notices that only after a timeout.
@@ -330,21 +300,16 @@ fn needs_silent_node(group: &GroupStatus, status: &ClusterStatus) -> bool {
 
 /// The headline of the status.
 fn summary(overview: &ClusterOverview) -> String {
-    let (status, names) = (&overview.report.status, Names::new(overview));
+    let (status, names) = (&overview.report.status, Names(overview));
     let (Some(cluster), Some(node)) = (&status.cluster, status.node) else {
         return "The responding node has not joined its cluster yet.".to_owned();
     };
-    let me = names.of(node);
     let trouble = status
         .groups
         .iter()
         .filter(|group| !group.ready || needs_silent_node(group, status))
         .count();
-    let away = status
-        .members
-        .iter()
-        .filter(|member| !is_up(member))
-        .count();
+    let away = status.members.iter().filter(|it| !is_up(it)).count();
     let health = match trouble {
         0 if !overview.problems.is_empty() => "with PROBLEMS".to_owned(),
         0 if away > 0 => "each group still has a leader".to_owned(),
@@ -355,37 +320,32 @@ fn summary(overview: &ClusterOverview) -> String {
         0 => String::new(),
         _ => format!(" ({away} NOT UP)"),
     };
-    let resharding = unreached_target(overview).map_or_else(String::new, |target| {
-        format!("\nresharding: {} of {target} shards", shard_count(status))
-    });
-    let partitions = match &overview.partitions[..] {
-        [] => String::new(),
-        patterns => format!("\npartitions: {}", escape::message(&patterns.join(" "))),
-    };
-    let zone = overview
-        .leader_zone
-        .as_deref()
-        .map_or_else(String::new, |zone| {
-            format!("\n{}", describe_leader_zone(zone))
-        });
-    format!(
-        "cluster {}: {} members{away}, {} groups, {health}\nas {me} sees it, which is {}{zone}{partitions}{resharding}",
-        escape::message(cluster),
-        status.members.len(),
-        status.groups.len(),
-        if status.ready { "ready" } else { "NOT READY" },
-    )
+    let (members, groups) = (status.members.len(), status.groups.len());
+    let readiness = if status.ready { "ready" } else { "NOT READY" };
+    let mut lines = vec![
+        format!("cluster {cluster}: {members} members{away}, {groups} groups, {health}"),
+        format!("as {} sees it, which is {readiness}", names.of(node)),
+    ];
+    lines.extend(overview.leader_zone.as_deref().map(describe_leader_zone));
+    if !overview.partitions.is_empty() {
+        lines.push(format!("partitions: {}", overview.partitions.join(" ")));
+    }
+    if let Some(target) = unreached_target(overview) {
+        let shards = shard_count(status);
+        lines.push(format!("resharding: {shards} of {target} shards"));
+    }
+    let lines: Vec<_> = lines.iter().map(|line| escape::message(line)).collect();
+    lines.join("\n")
 }
 
 fn problems(overview: &ClusterOverview) -> String {
     let problems = overview.problems.iter();
-    let lines = problems.map(|it| format!("{}: {}. {}", it.member, it.detail, it.remedy));
-    paragraph(&lines.collect::<Vec<_>>())
+    paragraph(problems.map(|it| format!("{}: {}. {}", it.member, it.detail, it.remedy)))
 }
 
 /// Formats `lines` after an empty line. Returns the empty string without lines.
-fn paragraph(lines: &[String]) -> String {
-    let lines: Vec<_> = lines.iter().map(|line| escape::message(line)).collect();
+fn paragraph(lines: impl Iterator<Item = String>) -> String {
+    let lines: Vec<_> = lines.map(|line| escape::message(&line)).collect();
     if lines.is_empty() {
         return String::new();
     }
@@ -393,7 +353,7 @@ fn paragraph(lines: &[String]) -> String {
 }
 
 fn members_table(overview: &ClusterOverview) -> String {
-    let mut members: Vec<&MemberStatus> = overview.report.status.members.iter().collect();
+    let mut members = Vec::from_iter(&overview.report.status.members);
     members.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = members.into_iter().chain(&overview.removed).map(|member| {
         let is_removed = overview.removed.contains(member);
@@ -427,7 +387,7 @@ fn members_table(overview: &ClusterOverview) -> String {
 }
 
 fn groups_table(overview: &ClusterOverview) -> String {
-    let names = Names::new(overview);
+    let names = Names(overview);
     let rows = overview.report.status.groups.iter().map(|group| {
         [
             match group.shard {
@@ -447,7 +407,8 @@ fn groups_table(overview: &ClusterOverview) -> String {
     table(head, &[2], rows)
 }
 
-/// The lag of each replica, in entries. A leader knows the lag of all replicas, a follower its own.
+/// The lag of each replica, in entries. A leader knows the lag of all replicas, a follower its own. A new
+/// leader does not know the lag of a replica that has not responded to it.
 fn behind(group: &GroupStatus, names: &Names<'_>) -> String {
     if group.role == ReplicaRole::None {
         return "?".to_owned();
@@ -456,7 +417,7 @@ fn behind(group: &GroupStatus, names: &Names<'_>) -> String {
     let mut behind: Vec<_> = others
         .map(|(node, lag)| match lag {
             Some(lag) => format!("{} {lag}", names.of(*node)),
-            None => format!("{} all", names.of(*node)),
+            None => format!("{} unknown", names.of(*node)),
         })
         .collect();
     if group.lag > 0 {
@@ -471,15 +432,10 @@ fn behind(group: &GroupStatus, names: &Names<'_>) -> String {
 fn health(group: &GroupStatus, overview: &ClusterOverview) -> &'static str {
     let status = &overview.report.status;
     let members = status.members.iter().chain(&overview.removed);
-    let voters: Vec<_> = members
-        .filter(|member| group.voters.contains(&member.node))
-        .collect();
+    let voters = members.filter(|member| group.voters.contains(&member.node));
     let has = |kind: &str| {
-        let mut problems = overview
-            .problems
-            .iter()
-            .filter(|problem| problem.kind == kind);
-        problems.any(|problem| voters.iter().any(|voter| voter.name == problem.member))
+        let mut problems = overview.problems.iter().filter(|it| it.kind == kind);
+        problems.any(|problem| voters.clone().any(|voter| voter.name == problem.member))
     };
     match group {
         GroupStatus { leader: None, .. } => "NO LEADER",
@@ -498,27 +454,14 @@ fn health(group: &GroupStatus, overview: &ClusterOverview) -> &'static str {
 }
 
 /// The names of members and removed nodes.
-struct Names<'a>(BTreeMap<u64, &'a str>);
+struct Names<'a>(&'a ClusterOverview);
 
-impl<'a> Names<'a> {
-    fn new(overview: &'a ClusterOverview) -> Self {
-        let members = overview
-            .report
-            .status
-            .members
-            .iter()
-            .chain(&overview.removed);
-        Self(
-            members
-                .map(|member| (member.node, member.name.as_str()))
-                .collect(),
-        )
-    }
-
+impl Names<'_> {
     /// The name of `node`, or its number if the cluster has forgotten it.
     fn of(&self, node: u64) -> String {
-        match self.0.get(&node) {
-            Some(name) => escape::message(name),
+        let mut members = self.0.report.status.members.iter().chain(&self.0.removed);
+        match members.find(|member| member.node == node) {
+            Some(member) => escape::message(&member.name),
             None => format!("(node {node})"),
         }
     }
@@ -578,9 +521,9 @@ n2             2  LEFT        2      1  -     n2:8080          n2:8081
         assert_eq!(
             groups_table(&status),
             "\
-group    leader  term  voters            behind                health
-members  n1         3  n1 n2 n\\u{1b}[2J  n2 7, n\\u{1b}[2J all  well
-shard 0  NOBODY    12  (node 9) n1       itself 4              NO LEADER
+group    leader  term  voters            behind                    health
+members  n1         3  n1 n2 n\\u{1b}[2J  n2 7, n\\u{1b}[2J unknown  well
+shard 0  NOBODY    12  (node 9) n1       itself 4                  NO LEADER
 "
         );
     }

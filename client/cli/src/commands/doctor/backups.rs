@@ -66,11 +66,12 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let overdue = schedule.and_then(|(every, start)| overdue(survey, last_regular, every, start));
     if let Some(detail) = overdue {
         report.add(BACKUP_OVERDUE, detail);
-    } else if report.last_backup.is_none() {
+    } else if report.last_backup.is_none() && survey.unreached.is_empty() {
+        // A node that was not examined may be the one with --backup-dir.
         let check = schedule.map_or(NO_BACKUP_DIR, |_| NO_BACKUP_YET);
         report.add(
             check,
-            "the database has keys, and no examined node knows of a backup",
+            "the database has keys, and no node knows of a backup",
         );
     }
 }

@@ -1,12 +1,15 @@
 //! The findings of the doctor, as text and as JSON.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use serde::Serialize;
 use trandb_client::claim::Claim;
 
 use super::last_backup::LastBackup;
-use crate::{commands::claim, io::escape};
+use crate::{
+    commands::claim,
+    io::{escape, words::counted},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -18,29 +21,27 @@ pub(super) enum Severity {
 }
 
 /// A kind of finding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Check {
     pub(super) severity: Severity,
     /// The stable name for programs.
-    pub(super) code: &'static str,
-    remedy: &'static str,
+    pub(super) code: Cow<'static, str>,
+    pub(super) remedy: Cow<'static, str>,
 }
 
 impl Check {
     pub(super) const fn problem(code: &'static str, remedy: &'static str) -> Self {
         Self {
             severity: Severity::Problem,
-            code,
-            remedy,
+            code: Cow::Borrowed(code),
+            remedy: Cow::Borrowed(remedy),
         }
     }
 
     pub(super) const fn warning(code: &'static str, remedy: &'static str) -> Self {
-        Self {
-            severity: Severity::Warning,
-            code,
-            remedy,
-        }
+        let mut check = Self::problem(code, remedy);
+        check.severity = Severity::Warning;
+        check
     }
 }
 
@@ -51,6 +52,9 @@ pub(super) struct Finding {
     /// The affected nodes; empty if the finding concerns the whole database.
     nodes: Vec<String>,
     detail: String,
+    /// Whether another finding is the cause of this one. The text shows only causes.
+    #[serde(skip)]
+    is_effect: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -99,35 +103,46 @@ impl Report {
             check,
             nodes,
             detail,
+            is_effect: false,
         });
         self.findings.sort_by_key(|found| found.check.severity);
     }
 
+    /// If `cause` was found, marks the other findings with these `codes` as its effects, and gives them its remedy.
+    /// Spaces separate the codes.
+    pub(super) fn attribute(&mut self, cause: &Check, codes: &str) {
+        if self.causes().any(|found| found.check == *cause) {
+            for found in &mut self.findings {
+                if !found.is_effect && codes.split(' ').any(|code| code == found.check.code) {
+                    found.is_effect = true;
+                    found.check.remedy.clone_from(&cause.remedy);
+                }
+            }
+        }
+    }
+
+    fn causes(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|found| !found.is_effect)
+    }
+
     pub(super) fn count(&self, severity: Severity) -> usize {
-        let findings = self.findings.iter();
-        findings
-            .filter(|found| found.check.severity == severity)
-            .count()
+        let causes = self.causes();
+        causes.filter(|it| it.check.severity == severity).count()
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Finding {
-            check,
-            nodes,
-            detail,
-        } in &self.findings
-        {
-            f.write_str(match check.severity {
+        for found in self.causes() {
+            f.write_str(match found.check.severity {
                 Severity::Problem => "PROBLEM  ",
                 Severity::Warning => "warning  ",
             })?;
-            if !nodes.is_empty() {
-                write!(f, "{}: ", escape::message(&nodes.join(", ")))?;
+            if !found.nodes.is_empty() {
+                write!(f, "{}: ", escape::message(&found.nodes.join(", ")))?;
             }
-            writeln!(f, "{}", escape::message(detail))?;
-            writeln!(f, "         {}\n", check.remedy)?;
+            writeln!(f, "{}", escape::message(&found.detail))?;
+            writeln!(f, "         {}\n", escape::message(&found.check.remedy))?;
         }
         if !self.partitions.is_empty() {
             writeln!(
@@ -139,35 +154,20 @@ impl fmt::Display for Report {
         for claim in &self.claims {
             writeln!(f, "{}", claim::describe(claim))?;
         }
-        for unchecked in &self.unchecked {
+        // These lines qualify a verdict of health. Beside a problem they are mostly its effects.
+        let problems = self.count(Severity::Problem);
+        for unchecked in self.unchecked.iter().filter(|_| problems == 0) {
             writeln!(f, "not checked: {}", escape::message(unchecked))?;
         }
-        match &self.last_backup {
-            Some(last) => writeln!(f, "last backup: {}", escape::message(&last.to_string()))?,
-            None => writeln!(f, "last backup: none that an examined node knows of")?,
+        if let Some(last) = &self.last_backup {
+            writeln!(f, "last backup: {}", escape::message(&last.to_string()))?;
         }
         writeln!(
             f,
             "{} examined: {}, {}",
             counted(self.examined.len(), "node"),
-            counted(self.count(Severity::Problem), "problem"),
+            counted(problems, "problem"),
             counted(self.count(Severity::Warning), "warning"),
         )
-    }
-}
-
-/// Formats "1 node" or "2 nodes".
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Joins the first few items, and counts the rest.
-pub(super) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
-    const LISTED_MAX: usize = 5;
-    let mut items = items.into_iter().map(|item| item.to_string());
-    let first: Vec<_> = items.by_ref().take(LISTED_MAX).collect();
-    match items.count() {
-        0 => first.join(", "),
-        rest => format!("{} and {rest} more", first.join(", ")),
     }
 }

@@ -7,11 +7,18 @@ use trandb_client::cluster::{GroupStatus, MemberState, ReplicaRole};
 use trandb_common::limits::SNAPSHOTS_MAX;
 
 use super::{
-    finding::{Check, Report, counted, listed},
+    finding::{Check, Report, Severity},
     metrics::Metrics,
     survey::{Node, Survey},
 };
-use crate::commands::cluster::{copies, shard_count};
+use crate::{
+    commands::cluster::{
+        copies,
+        outage::{RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject},
+        shard_count,
+    },
+    io::words::{counted, listed},
+};
 
 // The status page and the alert rules have the same thresholds.
 const FULL_PERCENT: u64 = 90;
@@ -21,13 +28,11 @@ const CERTIFICATE_DAYS_MIN: u64 = 14;
 /// The age up to which an error in the log is reported.
 const RECENT_ERROR_MS: u64 = 15 * 60 * 1000;
 
-const NODE_DOWN: Check = Check::problem(
-    "node_down",
-    "Start the node again. If it is gone for good: `trandb cluster remove NAME`.",
-);
-const NODE_UNREACHABLE: Check = Check::problem(
+const NO_MAJORITY: Check = Check::problem("no_leader", RESTART_OR_RECOVER);
+const NODE_DOWN: Check = Check::problem("node_down", RESTART_OR_REMOVE);
+const NODE_UNREACHABLE: Check = Check::warning(
     "node_unreachable",
-    "Check the node and its --advertise, or name the addresses of all nodes in --endpoint.",
+    "To examine every node, name an address of each in --endpoint, or check their --advertise.",
 );
 const NODE_CUT_OFF: Check = Check::problem(
     "node_cut_off",
@@ -41,13 +46,9 @@ const NOT_READY: Check = Check::problem(
     "not_ready",
     "A node is unready while it joins, shuts down or lacks a leader. Its log names the cause.",
 );
-const NO_LEADER: Check = Check::problem(
-    "no_leader",
-    "Start the missing nodes. Only if their data is lost: `trandb cluster recover --help`.",
-);
 const ELECTIONS_FAIL: Check = Check::problem(
     "no_leader",
-    "No node is missing. Check the network and the disks: an election needs syncs of less than 150 ms.",
+    "An election takes about a second. If this lasts, check the network and the disks: syncs must take under 150 ms.",
 );
 const DIVERGED: Check = Check::problem(
     "replicas_differ",
@@ -56,10 +57,6 @@ const DIVERGED: Check = Check::problem(
 const LAGGING: Check = Check::warning(
     "replica_lags",
     "This is normal after a start. If it lasts, check the node's disk, CPU and network.",
-);
-const TRANSFER_FAILS: Check = Check::problem(
-    "transfer_fails",
-    "Check the node's network, or prefer another zone: `trandb cluster leader-zone --help`.",
 );
 const IN_DOUBT: Check = Check::problem(
     "transactions_in_doubt",
@@ -89,10 +86,6 @@ const IN_FLIGHT_FULL: Check = Check::warning(
     "in_flight_nearly_full",
     "Requests fail when it is full. Look for clients that read slowly, or raise --in-flight-limit.",
 );
-const RESHARDING_STALLED: Check = Check::problem(
-    "resharding_stalled",
-    "`trandb cluster status` names the command that helps.",
-);
 const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of --data-dir.");
 const DISK_FULL: Check = Check::problem(
     "disk_full",
@@ -101,14 +94,6 @@ const DISK_FULL: Check = Check::problem(
 const DISK_NEARLY_FULL: Check = Check::problem(
     "disk_nearly_full",
     "Writes fail on a full disk. Free space on the disk of --data-dir, or enlarge it.",
-);
-const SHARDS_DECLINED: Check = Check::problem(
-    "shards_declined",
-    "Add a node, raise --memory-limit, or delete keys.",
-);
-const COPY_FAILS: Check = Check::problem(
-    "copy_fails",
-    "Free space on the disk of --data-dir, or enlarge it.",
 );
 const TOO_FEW_SHARDS: Check = Check::warning(
     "too_few_shards",
@@ -124,10 +109,6 @@ const UNEVEN_SHARDS: Check = Check::warning(
     "uneven_shards",
     "No doubling divides a partition. Check that its nodes have the memory for it, or restore a backup into a \
      cluster with finer patterns.",
-);
-const REMOVED_VOTER_DOWN: Check = Check::problem(
-    "removed_voter_down",
-    "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`.",
 );
 const CONNECTIONS_FULL: Check = Check::problem(
     "connections_nearly_full",
@@ -146,9 +127,13 @@ const RECENT_ERROR: Check = Check::warning(
 );
 
 pub(super) fn check(survey: &Survey, report: &mut Report) {
+    let has_majorities = majorities(survey, report);
     members(survey, report);
     node_problems(survey, report);
-    groups(survey, report);
+    if has_majorities {
+        leaders(survey, report);
+    }
+    replicas(survey, report);
     shards(survey, report);
     partitions(survey, report);
     transactions(survey, report);
@@ -169,10 +154,36 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     recent_errors(survey, report);
 }
 
+/// Marks the findings that only follow from other findings.
+pub(super) fn attribute_effects(report: &mut Report) {
+    let of_no_leader = "not_ready transactions_in_doubt backup_overdue resharding_stalled";
+    report.attribute(&NO_MAJORITY, of_no_leader);
+    report.attribute(&NO_MAJORITY, "node_down removed_voter_down recent_error");
+    report.attribute(&ELECTIONS_FAIL, of_no_leader);
+    report.attribute(&NODE_CUT_OFF, "not_ready");
+}
+
+/// Reports the missing nodes that leave groups without a majority. Returns whether every group has a majority.
+fn majorities(survey: &Survey, report: &mut Report) -> bool {
+    let responds = |node| survey.responds(node);
+    let Some(mut cause) = lost_majority(&survey.cluster, &survey.removed, responds) else {
+        return true;
+    };
+    let nodes = survey.nodes.iter();
+    let joining = nodes.filter(|node| node.cluster.node.is_none());
+    let joining: Vec<_> = joining.map(|node| node.name.clone()).collect();
+    if !joining.is_empty() {
+        cause = format!("{cause}; {} running again without data", subject(&joining));
+    }
+    report.add(NO_MAJORITY, cause);
+    false
+}
+
 fn members(survey: &Survey, report: &mut Report) {
     for (member, cause) in &survey.unreached {
+        let unexamined = format!("up in the cluster, but not examined: {cause}");
         let (check, detail) = match member.state {
-            MemberState::Up => (NODE_UNREACHABLE, cause.as_str()),
+            MemberState::Up => (NODE_UNREACHABLE, unexamined.as_str()),
             MemberState::Silent => (NODE_DOWN, "SILENT: it does not respond"),
             MemberState::Dead => (NODE_DOWN, "DEAD: it has been silent for --dead-after"),
             MemberState::Left => (NODE_DOWN, "LEFT: it has stopped as planned"),
@@ -181,9 +192,8 @@ fn members(survey: &Survey, report: &mut Report) {
     }
     for observer in &survey.nodes {
         for member in &observer.cluster.members {
-            let is_member = |node: &Node| node.cluster.node == Some(member.node);
             let is_missed = matches!(member.state, MemberState::Silent | MemberState::Dead);
-            if is_missed && survey.nodes.iter().any(is_member) {
+            if is_missed && survey.responds(member.node) {
                 // The state "dead" is cluster-wide, so it does not show which node's link is cut.
                 let detail = match member.state {
                     MemberState::Dead => format!("{} counts as dead, but is running", member.name),
@@ -201,53 +211,43 @@ fn members(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// Reports the problems that nodes see in other nodes. If a node has responded, its disk and memory are judged by its
-/// metrics instead.
+/// Reports the problems that nodes see in other nodes. If a node has responded, its own responses tell about its disk,
+/// its memory and its links instead.
 fn node_problems(survey: &Survey, report: &mut Report) {
     let seen = survey.nodes.iter().flat_map(|node| &node.problems);
-    let seen: BTreeMap<_, _> = seen
-        .map(|it| ((&it.member, it.kind.as_str()), &it.detail))
-        .collect();
-    for ((member, kind), detail) in seen {
+    let seen: BTreeMap<_, _> = seen.map(|it| ((&it.member, &*it.kind), it)).collect();
+    for ((member, kind), problem) in seen {
+        let is_examined = survey.nodes.iter().any(|node| node.name == *member);
         let check = match kind {
-            "shards_declined" => SHARDS_DECLINED,
-            "removed_voter_down" => REMOVED_VOTER_DOWN,
-            "resharding_stalled" => RESHARDING_STALLED,
-            "copy_fails" => COPY_FAILS,
-            "replica_lags" => LAGGING,
-            "transfer_fails" => TRANSFER_FAILS,
-            _ if survey.nodes.iter().any(|node| node.name == *member) => continue,
-            "disk_stalled" => DISK_STALLED,
-            "disk_full" => DISK_FULL,
+            "disk_stalled" | "disk_full" | "memory_full" | "outcomes_full" | "node_cut_off"
+                if is_examined =>
+            {
+                continue;
+            }
             "memory_full" => MEMORY_FULL,
             "outcomes_full" => OUTCOMES_FULL,
-            _ => continue,
+            "replica_lags" => LAGGING,
+            _ => Check {
+                severity: Severity::Problem,
+                code: problem.kind.clone().into(),
+                remedy: problem.remedy.clone().into(),
+            },
         };
-        report.add_at(member, check, detail.clone());
+        report.add_at(member, check, &problem.detail);
     }
 }
 
-fn groups(survey: &Survey, report: &mut Report) {
+/// Reports the groups that have a majority, but no leader.
+fn leaders(survey: &Survey, report: &mut Report) {
     let groups = survey.cluster.groups.iter();
-    let leaderless: Vec<_> = groups
-        .filter(|group| !has_leader(survey, group))
-        .map(group_name)
-        .collect();
-    if !leaderless.is_empty() {
-        let runs = |voter: &u64| {
-            survey
-                .nodes
-                .iter()
-                .any(|node| node.cluster.node == Some(*voter))
-        };
-        let mut voters = survey.cluster.groups.iter().flat_map(|group| &group.voters);
-        let check = if survey.unreached.is_empty() && voters.all(runs) {
-            ELECTIONS_FAIL
-        } else {
-            NO_LEADER
-        };
-        report.add(check, format!("no leader for {}", listed(leaderless)));
+    let leaderless = groups.filter(|group| !has_leader(survey, group));
+    let names = listed(leaderless.map(|group| group_name(group.shard)));
+    if !names.is_empty() {
+        report.add(ELECTIONS_FAIL, format!("no leader for {names}"));
     }
+}
+
+fn replicas(survey: &Survey, report: &mut Report) {
     for node in &survey.nodes {
         for (shard, diverged) in node.metrics.samples("group_diverged") {
             if diverged > 0 {
@@ -286,16 +286,10 @@ fn shards(survey: &Survey, report: &mut Report) {
     }
     for node in &survey.nodes {
         let limit = node.metrics.get("stored_max_bytes").unwrap_or(u64::MAX);
-        if node
-            .metrics
-            .samples("shard_stored_bytes")
-            .any(|(_, bytes)| bytes > limit / 2)
-        {
-            report.add_at(
-                &node.name,
-                LARGE_SHARD,
-                "one shard takes more than half of the memory limit",
-            );
+        let mut shards = node.metrics.samples("shard_stored_bytes");
+        if shards.any(|(_, bytes)| bytes > limit / 2) {
+            let detail = "one shard takes more than half of the memory limit";
+            report.add_at(&node.name, LARGE_SHARD, detail);
         }
     }
 }
@@ -325,8 +319,7 @@ fn partitions(survey: &Survey, report: &mut Report) {
     }
 }
 
-/// A node without a replica may only guess the leader. If no replica has responded, the states of the
-/// voters decide too.
+/// A node without a replica may only guess the leader. Its guess counts only if no replica has responded.
 fn has_leader(survey: &Survey, group: &GroupStatus) -> bool {
     let views = survey.nodes.iter().flat_map(|node| &node.cluster.groups);
     let mut replicas = views
@@ -335,17 +328,7 @@ fn has_leader(survey: &Survey, group: &GroupStatus) -> bool {
     if replicas.peek().is_some() {
         return replicas.any(|replica| replica.leader.is_some());
     }
-    let members = survey.cluster.members.iter();
-    let up = members
-        .filter(|member| member.state == MemberState::Up && group.voters.contains(&member.node));
-    group.leader.is_some() && up.count() * 2 > group.voters.len()
-}
-
-fn group_name(group: &GroupStatus) -> String {
-    match group.shard {
-        Some(shard) => format!("shard {shard}"),
-        None => "the cluster map".to_owned(),
-    }
+    group.leader.is_some()
 }
 
 fn transactions(survey: &Survey, report: &mut Report) {
@@ -455,22 +438,16 @@ fn capacity(node: &Node, report: &mut Report) {
     if is_full(open, SNAPSHOTS_MAX as u64)
         || is_full(get("open_snapshots_bytes"), get("open_snapshots_max_bytes"))
     {
-        report.add_at(
-            &node.name,
-            SNAPSHOTS_FULL,
-            format!("{open} snapshots are open"),
-        );
+        let detail = format!("{open} snapshots are open");
+        report.add_at(&node.name, SNAPSHOTS_FULL, detail);
     }
     let (free, size) = (get("disk_free_bytes"), get("disk_size_bytes"));
     if get("disk_stalled") > 0 {
         report.add_at(&node.name, DISK_STALLED, "a write or sync does not return");
     }
     if get("disk_full") > 0 {
-        report.add_at(
-            &node.name,
-            DISK_FULL,
-            "the disk is full, and values are refused",
-        );
+        let detail = "the disk is full, and values are refused";
+        report.add_at(&node.name, DISK_FULL, detail);
     } else if is_full(size.saturating_sub(free), size) {
         let detail = format!(
             "the disk has {} of {} free",

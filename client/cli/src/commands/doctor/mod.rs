@@ -79,5 +79,6 @@ fn examine(survey: &Survey) -> Report {
     health::check(survey, &mut report);
     backups::check(survey, &mut report);
     settings::check(survey, &mut report);
+    health::attribute_effects(&mut report);
     report
 }

@@ -6,10 +6,13 @@ use indicatif::HumanBytes;
 use trandb_client::{cluster::ClusterStatus, diagnostics::Diagnostics};
 
 use super::{
-    finding::{Check, Report, counted, listed},
+    finding::{Check, Report},
     survey::{Node, Survey},
 };
-use crate::commands::patterns::{Pattern, Search};
+use crate::{
+    commands::patterns::{Pattern, Search},
+    io::words::{counted, listed},
+};
 
 /// The share of the memory that data and bodies in flight may take. The defaults give them 84 %.
 const MEMORY_PERCENT_MAX: u64 = 90;

@@ -1,12 +1,12 @@
 //! Collects the state of all nodes.
 
-use std::ops::RangeInclusive;
+use std::{ops::RangeInclusive, slice};
 
 use futures_util::future::join_all;
 use trandb_archive::{Time, read_marks};
 use trandb_backup::Contents;
 use trandb_client::{
-    Client, Endpoint, RetryPolicy,
+    Client, Endpoint,
     claim::Claim,
     cluster::{ClusterStatus, MemberStatus, NodeProblem},
     diagnostics::Diagnostics,
@@ -20,6 +20,7 @@ use crate::{
         cluster::unreached_target,
         patterns::{Search, find_unmatched},
     },
+    context::build_client,
     failure::Failure,
     options::{credentials::Credentials, global::Global},
 };
@@ -27,13 +28,18 @@ use crate::{
 /// The size of the largest cluster.
 const MEMBERS_MAX: usize = 64;
 
+/// The endpoint by which a server's log names the server itself, in errors of `--backup-follow`.
+const OWN_ENDPOINT: &str = "http://this-node";
+
 /// The responses of all nodes.
 #[derive(Debug)]
 pub(super) struct Survey {
     /// This machine's clock, in milliseconds since 1970.
     pub(super) time_ms: u64,
-    /// The view of the first endpoint that has responded.
+    /// The view of one endpoint, preferably a ready one, taken after the other members were asked.
     pub(super) cluster: ClusterStatus,
+    /// The removed nodes in that view that may still vote.
+    pub(super) removed: Vec<MemberStatus>,
     /// The nodes that have responded, ordered by name.
     pub(super) nodes: Vec<Node>,
     /// The other members, each with the cause.
@@ -51,6 +57,7 @@ pub(super) struct Survey {
 pub(super) struct Node {
     /// The member's name, or the endpoint of a server that is no member.
     pub(super) name: String,
+    pub(super) endpoint: Endpoint,
     pub(super) ready: bool,
     pub(super) is_resharding: bool,
     /// The patterns of the partitions.
@@ -74,21 +81,20 @@ impl Survey {
     pub(super) async fn collect(global: &Global) -> Result<Self, Failure> {
         let credentials = &global.credentials.load()?;
         let mut nodes = Vec::<Node>::new();
-        let mut first = None;
         let mut failures = Vec::new();
         let ask = |endpoint| Node::ask(global, credentials, endpoint);
-        let responses = join_all(global.endpoint.iter().map(ask)).await;
-        for (endpoint, response) in global.endpoint.iter().zip(responses) {
+        for response in join_all(global.endpoint.iter().map(ask)).await {
             match response {
                 Ok(node) if nodes.iter().any(|known| known.is_same_as(&node)) => {}
-                Ok(node) => {
-                    first.get_or_insert_with(|| (endpoint, node.cluster.clone()));
-                    nodes.push(node);
-                }
+                Ok(node) => nodes.push(node),
                 Err(failure) => failures.push(failure),
             }
         }
-        let (endpoint, cluster) = first.ok_or_else(|| Failure::most_telling(failures))?;
+        // A node that is cut off has a wrong view, and a node that has not joined has none.
+        let rank = |node: &&Node| (!node.ready, node.cluster.node.is_none());
+        let first = nodes.iter().min_by_key(rank);
+        let first = first.ok_or_else(|| Failure::most_telling(failures))?;
+        let (endpoint, cluster) = (&first.endpoint.clone(), first.cluster.clone());
 
         let mut remaining: Vec<_> = cluster.members.iter().take(MEMBERS_MAX).collect();
         remaining.retain(|member| nodes.iter().all(|node| node.name != member.name));
@@ -96,30 +102,46 @@ impl Survey {
             .iter()
             .map(|member| ask_member(global, credentials, endpoint, member));
         // A shard that is down should not delay the report.
-        let client = build_client(global, credentials, endpoint, 0)?;
+        let client = build_client(global, credentials, slice::from_ref(endpoint), 0, None)?;
         let (responses, claims, marks, unmatched_patterns) = tokio::join!(
             join_all(requests),
             claim::list_for_report(&client),
             read_marks(&client),
             search_patterns(&client, &nodes),
         );
+        // The first view may be older than the failure of a member that has not responded.
+        let (latest, removed) = match client.probe_cluster().await {
+            Ok(overview) => (overview.report.status, overview.removed),
+            Err(_) => (cluster.clone(), Vec::new()),
+        };
         let mut unreached = Vec::new();
-        for (&member, response) in remaining.iter().zip(responses) {
+        for (member, response) in remaining.into_iter().zip(responses) {
+            let current = latest.members.iter().find(|it| it.node == member.node);
             match response {
-                Ok(node) => nodes.push(node),
-                Err(cause) => unreached.push((member.clone(), cause)),
+                Ok(node) => {
+                    // A node that has not joined was known only by its endpoint so far.
+                    nodes.retain(|known| known.endpoint != node.endpoint);
+                    nodes.push(node);
+                }
+                Err(cause) => unreached.push((current.unwrap_or(member).clone(), cause)),
             }
         }
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(Self {
             time_ms: Time::now().0,
-            cluster,
+            cluster: latest,
+            removed,
             nodes,
             unreached,
             claims: claims.map_err(|failure| failure.summary()),
             marks: marks.map_err(|error| error.to_string()),
             unmatched_patterns,
         })
+    }
+
+    /// Whether the node with this id has responded.
+    pub(super) fn responds(&self, node: u64) -> bool {
+        self.nodes.iter().any(|it| it.cluster.node == Some(node))
     }
 
     /// Returns the nodes that have sent their diagnostics.
@@ -140,20 +162,6 @@ async fn search_patterns(client: &Client, nodes: &[Node]) -> Result<Vec<(String,
     unmatched.map_err(|error| error.to_string())
 }
 
-/// Returns a client of one endpoint.
-fn build_client(
-    global: &Global,
-    credentials: &Credentials,
-    endpoint: &Endpoint,
-    retries: u32,
-) -> Result<Client, Failure> {
-    let builder = Client::builder()
-        .endpoint(endpoint.to_string())
-        .timeout(global.timeout)
-        .retries(RetryPolicy::default().max_retries(retries));
-    Ok(credentials.apply(builder).build()?)
-}
-
 /// Asks a member at its advertised address, with the scheme of `first`.
 async fn ask_member(
     global: &Global,
@@ -161,8 +169,7 @@ async fn ask_member(
     first: &Endpoint,
     member: &MemberStatus,
 ) -> Result<Node, String> {
-    let first = first.to_string();
-    let scheme = first.split(':').next().unwrap_or_default();
+    let scheme = if first.is_https() { "https" } else { "http" };
     let endpoint = format!("{scheme}://{}", member.address).parse::<Endpoint>();
     let endpoint = endpoint.map_err(|error| error.to_string())?;
     let node = Node::ask(global, credentials, &endpoint).await;
@@ -183,18 +190,29 @@ impl Node {
         endpoint: &Endpoint,
     ) -> Result<Self, Failure> {
         // A dead node should not delay the report.
-        let client = build_client(global, credentials, endpoint, global.retries.min(1))?;
+        let retries = global.retries.min(1);
+        let client = build_client(
+            global,
+            credentials,
+            slice::from_ref(endpoint),
+            retries,
+            None,
+        )?;
         let overview = client.cluster_overview().await?;
         let is_resharding = unreached_target(&overview).is_some();
         let cluster = overview.report.status;
         let ready = client.is_ready().await?;
         let metrics = Metrics(client.metrics().await?);
         let before = Time::now().0;
-        let diagnostics = client.diagnostics().await;
+        let mut diagnostics = client.diagnostics().await;
+        for line in diagnostics.iter_mut().flat_map(|it| &mut it.log) {
+            line.text = line.text.replace(OWN_ENDPOINT, &endpoint.to_string());
+        }
         let mut members = cluster.members.iter();
         let member = members.find(|member| Some(member.node) == cluster.node);
         Ok(Self {
             name: member.map_or_else(|| endpoint.to_string(), |member| member.name.clone()),
+            endpoint: endpoint.clone(),
             ready,
             is_resharding,
             cluster,

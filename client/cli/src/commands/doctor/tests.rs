@@ -57,6 +57,7 @@ fn healthy() -> Survey {
     });
     let node = |n| Node {
         name: format!("n{n}"),
+        endpoint: format!("http://n{n}").parse().expect("an endpoint"),
         ready: true,
         is_resharding: false,
         partitions: Vec::new(),
@@ -71,6 +72,7 @@ fn healthy() -> Survey {
     Survey {
         time_ms: NOW_MS,
         cluster: view(1),
+        removed: Vec::new(),
         nodes: (1..=3).map(node).collect(),
         unreached: Vec::new(),
         claims: Ok(Vec::new()),
@@ -88,7 +90,7 @@ fn finds(expected: &str, change: impl FnOnce(&mut Survey)) {
     let codes: Vec<_> = report
         .findings
         .iter()
-        .map(|found| found.check.code)
+        .map(|found| &*found.check.code)
         .collect();
     assert_eq!(codes.join(" "), expected, "{report}");
 }
@@ -161,6 +163,7 @@ fn problems_that_nodes_see_at_each_other_are_reported_once() {
         ("n2", "transfer_fails", "transfer_fails"),
         ("n9", "removed_voter_down", "removed_voter_down"),
         ("n9", "disk_stalled", "disk_stalled"),
+        ("n9", "node_cut_off", "node_cut_off"),
         // Its own metrics decide.
         ("n2", "disk_stalled", ""),
     ] {
@@ -199,7 +202,7 @@ fn guessed_leaders_do_not_count() {
         s.nodes[1].cluster.groups[0].leader = None;
         s.nodes[2].cluster.groups[0].leader = None;
     });
-    finds("node_down no_leader", |s| {
+    finds("no_leader node_down", |s| {
         s.nodes[0].cluster.groups[0].role = ReplicaRole::None;
         lose_last_node(s, MemberState::Silent);
         lose_last_node(s, MemberState::Silent);
@@ -207,15 +210,77 @@ fn guessed_leaders_do_not_count() {
 }
 
 #[test]
-fn recovery_is_advised_only_if_a_node_is_missing() {
+fn recovery_is_advised_only_if_a_majority_is_missing() {
     let mut survey = healthy();
     for node in &mut survey.nodes {
         node.cluster.groups[0].leader = None;
     }
     let advises = |survey: &Survey| examine(survey).to_string().contains("recover");
-    assert!(!advises(&survey));
-    lose_last_node(&mut survey, MemberState::Silent);
+    for _ in 0..2 {
+        assert!(!advises(&survey));
+        lose_last_node(&mut survey, MemberState::Silent);
+    }
     assert!(advises(&survey));
+}
+
+/// The responses of n1, which has lost its majority.
+fn outage() -> Survey {
+    let mut survey = healthy();
+    lose_last_node(&mut survey, MemberState::Dead);
+    lose_last_node(&mut survey, MemberState::Silent);
+    let survivor = &mut survey.nodes[0];
+    (survivor.ready, survivor.cluster.groups[0].leader) = (false, None);
+    survivor.metrics.0 +=
+        "trandb_shard_keys{shard=\"0\"} 1\ntrandb_shard_transactions_in_doubt{shard=\"1\"} 1";
+    survey.claims = Err("a shard is down".into());
+    survey.marks = Err("a shard is down".into());
+    survey
+}
+
+#[test]
+fn lost_majority_is_one_problem_whose_effects_share_its_remedy() {
+    let report = examine(&outage());
+    assert_eq!(
+        report.to_string(),
+        "\
+PROBLEM  n2, n3 are down or cut off, so there is no majority for the cluster
+         Restart the missing nodes, or repair the network. Only if their data is lost: `trandb cluster recover --help`.
+
+1 node examined: 1 problem, 0 warnings
+"
+    );
+    let checks = || report.findings.iter().map(|found| &found.check);
+    assert!(checks().all(|check| !check.remedy.contains("remove")));
+    let codes = "no_leader node_down node_down transactions_in_doubt not_ready";
+    finds(codes, |survey| *survey = outage());
+}
+
+#[test]
+fn outage_hides_no_other_cause() {
+    let mut survey = outage();
+    survey.nodes[0].metrics.0 += "\ntrandb_disk_full 1";
+    let mut restarted = healthy().nodes.remove(1);
+    restarted.cluster.node = None;
+    survey.nodes.push(restarted);
+    let text = examine(&survey).to_string();
+    assert!(text.contains("n1: the disk is full"), "{text}");
+    assert!(text.contains("n2 is running again without data"), "{text}");
+}
+
+#[test]
+fn cut_link_explains_an_unready_node() {
+    let mut survey = healthy();
+    survey.nodes[0].ready = false;
+    for member in &mut survey.cluster.members[1..] {
+        member.state = MemberState::Silent;
+    }
+    survey.nodes[0].cluster = survey.cluster.clone();
+    let text = examine(&survey).to_string();
+    assert!(
+        text.starts_with("PROBLEM  n1: no contact with n2"),
+        "{text}"
+    );
+    assert!(!text.contains("not ready"), "{text}");
 }
 
 #[test]
@@ -526,8 +591,7 @@ fn unreadable_claims_are_named_and_hide_no_restore_key() {
     finds("restore_unfinished", |survey| {
         survey.claims = Err("a shard is down".into());
         survey.marks = Ok(marks(RESTORE_KEY, "{}"));
-        let text = examine(survey).to_string();
-        assert!(text.contains("not checked: the claims: a shard is down"));
+        assert_eq!(examine(survey).unchecked, ["the claims: a shard is down"]);
     });
     finds("", |survey| {
         survey.marks = Err("forbidden".into());
@@ -593,7 +657,7 @@ fn keys_without_a_recent_backup_are_reported() {
 fn latest_backup_of_either_kind_is_shown() {
     let mut survey = healthy();
     let shown = |survey: &Survey| examine(survey).to_string();
-    assert!(shown(&survey).starts_with("last backup: none"));
+    assert!(!shown(&survey).contains("backup"));
     add_backup(&mut survey, "last_success", 300);
     let line = "last backup: 2027-01-15T07:55:00Z, 5 minutes ago (regular, at n3)";
     assert_eq!(shown(&survey).lines().next(), Some(line));

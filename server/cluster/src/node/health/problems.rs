@@ -75,7 +75,7 @@ impl ProblemKind {
             Self::MemoryFull => "Delete keys, or give it more memory and raise --memory-limit.",
             Self::ShardsDeclined(_) => "Add a node, raise --memory-limit, or delete keys.",
             Self::RemovedVoterDown => {
-                "Start it again if a shard has no leader. If it is gone for good: `trandb cluster recover --help`."
+                "Groups with a leader drop it soon. Otherwise start it, or see `trandb cluster recover --help`."
             }
             Self::CopyFails(..) => {
                 "Free space on the disk of its --data-dir, or enlarge the disk or the memory."

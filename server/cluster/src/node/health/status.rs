@@ -95,7 +95,7 @@ pub struct GroupStatus {
     pub voters: Vec<BTreeSet<NodeId>>,
     /// Number of log entries that the replica has not applied.
     pub lag: u64,
-    /// At the leader: the number of entries that each other replica lacks; `None` for all.
+    /// At the leader: the number of entries that each other replica lacks; `None` if unknown.
     pub lagging: Vec<(NodeId, Option<u64>)>,
     /// Whether two replicas of the shard had different states at the same log index.
     pub diverged: bool,
