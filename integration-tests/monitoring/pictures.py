@@ -1,16 +1,16 @@
-"""Takes the pictures in `docs/images`, and measures the page: `just monitoring-test -s pictures.py`."""
+"""Takes the pictures in `docs/images`, and measures the page. It needs optimized programs:
+
+cargo build --release --workspace --bin trandb-server --bin trandb --bin trandb-bench
+TRANDB_SERVER=$PWD/target/release/trandb-server just _monitoring-test -s pictures.py
+"""
 
 import json
-import math
-import random
+import re
 import statistics
-import threading
-import time
-from concurrent.futures import ThreadPoolExecutor
 
 from playwright.sync_api import expect
 
-from servers import BINARIES, ROOT, eventually, http
+from servers import BINARIES, ROOT, eventually, http, trandb
 
 IMAGES = ROOT / "docs" / "images"
 
@@ -27,18 +27,14 @@ def test_size_and_first_paint(servers, browser):
     print(f"\n{size} bytes; first contentful paint: median {statistics.median(times):.0f} ms, {min(times):.0f} to {max(times):.0f}")
 
 
-def send_requests(node, stop):
-    """Sends a slow wave of reads, writes and transactions."""
-    while not stop.wait(0.02 + 0.008 * math.sin(time.monotonic() / 5)):
-        key, kind = f"user/{int(random.paretovariate(0.4)) % 5000}", random.random()
-        value = json.dumps({"name": "Ada Lovelace", "city": "London", "visits": random.randrange(100)}, indent=2)
-        if kind < 0.65:
-            http("GET", node.key_url(key))
-        elif kind < 0.93:
-            http("PUT", node.key_url(key), value.encode())
-        else:
-            writes = [{"op": "put", "key": name, "text": value} for name in [key, f"visit/{random.randrange(9999)}"]]
-            http("POST", f"{node.url}/transactions", json.dumps({"writes": writes}).encode(), {"Content-Type": "application/json"})
+def shards_led(node):
+    status = json.loads(http("GET", f"{node.url}/cluster")[1])
+    return sum(group["shard"] is not None and group["role"] == "leader" for group in status["groups"])
+
+
+def above(page, selector):
+    """Returns the area of the page above an element."""
+    return {"x": 0, "y": 0, "width": page.viewport_size["width"], "height": page.locator(selector).bounding_box()["y"] - 1}
 
 
 def test_pictures(servers, browser):
@@ -49,35 +45,33 @@ def test_pictures(servers, browser):
     n1.put("config", json.dumps(config).encode(), {"TTL": "9000"})
     n1.put("leader", b"worker-2", {"TTL": "600"})
     n1.put_all([f"order/2026/{number}" for number in range(1200)], "paid")
-    stop = threading.Event()
-    clients = servers.stack.enter_context(ThreadPoolExecutor(5))
-    servers.stack.callback(stop.set)
-    for _ in range(5):
-        clients.submit(send_requests, n1, stop)
+    # No client calls n1, and n1 leads no shard: its page shows the work of the other nodes.
+    trandb("--endpoint", n1.url, "cluster", "leader-zone", "zone-b").check_returncode()
+    eventually(lambda: shards_led(n2) == 4)
     page = browser.new_page(viewport={"width": 1200, "height": 600}, device_scale_factor=1.5)
-    time.sleep(62)
-    page.goto(n1.url)
-    expect(page.locator("#requests dd").first).not_to_have_text("–")
-    page.wait_for_timeout(1500)
-    page.screenshot(path=IMAGES / "page.png", full_page=True)
-
-    page.get_by_role("link", name="Keys").click()
+    page.goto(f"{n1.url}/#/keys")
     page.get_by_role("link", name="config").click()
     expect(page.locator("#json")).to_be_focused()
     expect(page.locator("#totals")).to_contain_text("keys")
     page.screenshot(path=IMAGES / "page-keys.png", full_page=True)
 
+    # The keys of the benchmark are in no folder, so the load begins after the picture of the keys.
     page.get_by_role("link", name="Overview").click()
+    servers.spawn(BINARIES / "trandb-bench", "load", n2.address, "--rate", "4000", "--writes", "25", "--seconds", "300")
+    servers.spawn(BINARIES / "trandb", "--endpoint", n2.url, "bank", "--clients", "4", "--duration", "5m")
+    page.wait_for_timeout(70_000)
+    expect(page.locator("#requests dd").first).to_have_text(re.compile(r"^\d{4}$"))
+    expect(page.locator("#verdict h2")).to_have_text("All is well.")
+    # The README has no room for the events.
+    page.screenshot(path=IMAGES / "page.png", full_page=True, clip=above(page, "#events"))
+
     page.emulate_media(color_scheme="dark")
     n3.kill()
     page.wait_for_timeout(15_000)
     page.screenshot(path=IMAGES / "page-node-down.png", full_page=True)
 
-    # The majority is lost in the middle of many transactions.
-    servers.spawn(BINARIES / "trandb", "--endpoint", n1.url, "bank")
-    page.wait_for_timeout(3000)
     n2.kill()
-    expect(page.locator("#in-doubt")).to_be_visible()
+    expect(page.locator("#verdict h2")).to_have_text("Nodes n2 and n3 do not respond.")
     page.wait_for_timeout(5000)
     page.emulate_media(color_scheme="light")
     page.set_viewport_size({"width": 390, "height": 844})

@@ -66,8 +66,8 @@ class Node:
             body = json.dumps({"writes": [{"op": "put", "key": key, "text": text} for key in keys[first : first + 1000]]})
             assert http("POST", f"{self.url}/transactions", body.encode(), {"Content-Type": "application/json"})[0] == 200
 
-    def activity(self):
-        return json.loads(http("GET", f"{self.url}/activity")[1])
+    def activity(self, query=""):
+        return json.loads(http("GET", f"{self.url}/activity?{query}")[1])
 
     def get(self, key):
         status, body = http("GET", self.key_url(key))

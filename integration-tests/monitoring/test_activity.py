@@ -1,7 +1,11 @@
 """The charts and the events, which the server keeps."""
 
+import os
 import re
+import signal
+from itertools import pairwise
 
+import pytest
 from playwright.sync_api import expect
 
 from servers import eventually, http
@@ -14,7 +18,7 @@ def sample(second, **fields):
 
 def replace_traffic(page, samples):
     def respond(route):
-        after_ms = int(route.request.url.split("=")[1])
+        after_ms = int(route.request.url.split("after_ms=")[1])
         later = [it for it in samples if it["time_ms"] > after_ms]
         route.fulfill(json={"time_ms": samples[-1]["time_ms"], "traffic": later, "events": []})
 
@@ -53,6 +57,50 @@ def test_charts_follow_a_clock_that_went_back(servers, page):
     expect(page.locator("#requests dd").first).to_have_text("2")
 
 
+def test_every_node_charts_the_cluster(servers, page):
+    n1, n2, n3 = servers.cluster(shards=1)
+    page.goto(n1.url)
+    eventually(lambda: len((it := n1.activity("cluster=true")).get("peers", [])) == 2 and it["traffic"])
+    # At least one of the two nodes forwards its requests.
+    for node in [n2, n3] * 10:
+        node.put("a", b"1")
+    end_ms = n1.activity()["time_ms"] + 2000
+
+    def complete_samples():
+        activity = n1.activity("cluster=true")
+        return len(activity.get("peers", [])) == 2 and activity["traffic"][-1]["time_ms"] > end_ms and activity["traffic"]
+
+    writes = sum(it["writes"] * (it["time_ms"] - last["time_ms"]) / 1000 for last, it in pairwise(eventually(complete_samples)))
+    assert writes == pytest.approx(20, abs=0.5)
+    assert set(n1.activity()) == {"time_ms", "traffic", "events"}
+    expect(page.locator("#requests path.teal")).to_have_count(1)
+    expect(page.locator("#lacking")).to_have_text("")
+    eventually(lambda: n2.get("a") and re.search(r"[1-9]\d* reads?/s", page.locator("#shards li").inner_text()))
+
+    page.get_by_role("button", name="This node").click()
+    expect(page.locator("#requests dd")).to_have_text(["0"] * 4)
+    expect(page.locator("#requests path.teal")).to_have_count(0)
+
+    page.get_by_role("button", name="Whole cluster").click()
+    n3.process.send_signal(signal.SIGSTOP)
+    os.waitpid(n3.process.pid, os.WUNTRACED)
+    expect(page.locator("#lacking")).to_have_text("Node n3 is not included.")
+
+
+def test_charts_get_the_traffic_that_a_slow_node_reports_later(servers, page):
+    peers = []
+
+    def respond(route):
+        traffic = [sample(1000, reads=1 + len(peers))] if route.request.url.endswith("after_ms=0") else []
+        route.fulfill(json={"time_ms": 1_000_000, "traffic": traffic, "events": [], "peers": peers})
+
+    page.route("**/activity?*", respond)
+    page.goto(servers.single().url)
+    expect(page.locator("#requests dd").first).to_have_text("1")
+    peers.append({"node": 2, "shard_reads": []})
+    expect(page.locator("#requests dd").first).to_have_text("2")
+
+
 def test_events_are_there_when_the_page_opens(servers, page, capfd):
     n1, _, n3 = servers.cluster("--log", "error")
 
@@ -66,7 +114,7 @@ def test_events_are_there_when_the_page_opens(servers, page, capfd):
     wait_for("n3 is (SILENT|DEAD).*n3 is up")
     wait_for("n3 is (SILENT|DEAD).*n3 now votes in")
     page.goto(n1.url)
-    latest_first = ["n3 is up", re.compile("n3 is (SILENT|DEAD)"), "is the new leader of"]
+    latest_first = ["n3 is up", re.compile("n3 is (SILENT|DEAD)"), "is the new leader of the member list"]
     expect(page.locator("#event-list li")).to_contain_text(latest_first)
     expect(page.locator("#event-list .warning").filter(has_text="n3 is up")).to_have_count(0)
     assert "new leader" not in capfd.readouterr().err, "the log keeps its filter"

@@ -58,8 +58,8 @@ def test_token_without_keys_sees_the_overview(servers, page):
     take_claim(node, RESTORE, "a/", "restore", writer)
     page.goto(node.url)
     sign_in(page, viewer)
-    expect(page.locator("#claims-failure")).to_contain_text("The token has no right to any key.")
     expect(page.locator("#shards li")).to_have_count(16)
+    expect(page.locator("#claims")).to_be_hidden()
     assert node.doctor("--token", viewer)[0] == 0
     assert "restore_unfinished" in node.doctor("--token", writer)[1]
 
@@ -70,8 +70,8 @@ def test_keys_without_a_backup_are_a_warning(servers, page):
     code, findings = node.doctor()
     assert (code, findings["no_backup"]["severity"], last_backup(node)) == (0, "warning", None)
     page.goto(node.url)
-    expect(page.locator("#backups")).to_contain_text("none: this node has no --backup-dir")
     expect(page.locator("#verdict h2")).to_have_text("All is well.")
+    expect(page.locator("#backups-card")).to_be_hidden()
 
 
 def test_last_backup_is_shown(servers, page):

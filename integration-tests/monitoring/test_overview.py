@@ -48,7 +48,7 @@ def test_full_memory_is_reported(servers, page):
     for key in "ab":
         node.put(key, bytes(2_500_000))
     page.goto(node.url)
-    verdict(page).to_contain_text("Memory: 95 % of the limit is used.")
+    verdict(page).to_contain_text("Memory for data: 95 % of the limit is used.")
     assert "memory_nearly_full" in node.doctor()[1]
 
 
@@ -72,7 +72,7 @@ def test_lost_node_and_majority_are_reported(servers, page):
     eventually(lambda: n1.by_shard("writes_total") == {0: 0, 1: 0, 2: 0, 3: 1})
 
     n3.kill()
-    verdict(page).to_contain_text(re.compile(r"Node n3 is (silent|dead)\.Every shard still has a majority"))
+    verdict(page).to_contain_text("Node n3 does not respond.All keys are still available. Start the node again, or remove it")
     expect(page.locator("#shards .down")).to_have_text([re.compile("^n3 (silent|dead)$")] * 4)
     expect(page.locator("#nodes tr").last).to_contain_text(re.compile("silent|dead"))
     code, findings = n1.doctor()
@@ -80,11 +80,29 @@ def test_lost_node_and_majority_are_reported(servers, page):
     assert re.match("SILENT|DEAD", findings["node_down"]["detail"])
 
     n2.kill()
-    expect(page.locator("#verdict h2")).to_have_text("Shards 0, 1, 2 and 3 have no majority.")
-    # n3 may have been declared dead while there was a majority.
-    verdict(page).to_contain_text(re.compile(r"Nodes n2 and n3 are silent\. Start the nodes again\.|Node n2 is silent\. Start the node again\."))
+    expect(page.locator("#verdict h2")).to_have_text("Nodes n2 and n3 do not respond.")
+    # These nodes have no data directories, so a restart cannot help.
+    expect(page.locator("#verdict p")).to_have_text([re.compile(r"^No shard has a majority.* Check the network\. .*cluster recover")])
     assert "no_leader" in n1.doctor()[1]
-    expect(page.locator("#claims-failure")).to_contain_text("The present claims are unknown.")
+
+
+def test_outage_has_one_finding_whose_remedy_works(servers, page):
+    n1, n2, n3 = servers.cluster(on_disk=True)
+    n2.kill()
+    n3.kill()
+    with page.expect_response(lambda response: response.url.endswith("/claims") and not response.ok):
+        page.goto(n1.url)
+    assert http("GET", n1.key_url("a"))[0] == 503
+    expect(page.locator("#requests path.problem")).to_have_count(1)
+    expect(page.locator("#verdict h2")).to_have_text("Nodes n2 and n3 do not respond.")
+    assert page.locator("#verdict p").all_inner_texts() == [
+        "No shard has a majority, so reads and writes fail. Start the nodes again, or repair the network. "
+        "Only if they are gone for good, run trandb cluster recover, which can lose writes."
+    ]
+    assert "claim" not in page.locator("main").inner_text().lower()
+    n2.process = servers.spawn(*n2.process.args)
+    servers.restart(n3)
+    verdict(page).to_contain_text("All is well.")
 
 
 def key_held_by(node):
@@ -113,7 +131,7 @@ def test_transaction_in_doubt_is_found(servers, page):
     assert http("POST", f"{n1.url}/transactions", body, {"Content-Type": "application/json"})[0] == 504
 
     page.goto(n1.url)
-    verdict(page).to_contain_text(f"Shard {shard} has transactions in doubt.")
+    verdict(page).to_contain_text("Node n3 does not respond.")
     expect(page.locator("#in-doubt td")).to_have_text([transaction, f"shard {shard}", f"shard {home}"])
     assert n1.by_shard("transactions_in_doubt")[shard] == 1
     code, findings = n1.doctor("--retries", "0")
@@ -141,6 +159,14 @@ def test_page_fits_a_phone(servers, page):
     page.locator("#key-list a").click()
     expect(page.get_by_label("Value")).to_be_in_viewport()
     assert page.evaluate("document.documentElement.scrollWidth") == 320
+
+
+def test_addresses_stay_on_one_line_on_a_phone(servers, page):
+    page.set_viewport_size({"width": 320, "height": 640})
+    page.goto(servers.cluster()[0].url)
+    expect(page.locator("#nodes small")).to_have_count(3)
+    lines = "all => all.map(it => Math.round(it.offsetHeight / parseFloat(getComputedStyle(it).lineHeight)))"
+    assert page.locator("#nodes small").evaluate_all(lines) == [1, 1, 1]
 
 
 def test_policy_blocks_markup_and_other_origins(servers, browser):

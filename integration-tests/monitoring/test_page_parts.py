@@ -47,8 +47,14 @@ def test_problem_comes_before_a_warning(page, node):
     page.route("**/cluster", lambda route: route.fulfill(json=status | {"ready": False}))
     replace_gauges(page, node, stored_bytes=95, stored_max_bytes=100)
     page.goto(node.url)
-    expect(page.locator("#verdict h2")).to_have_text("Memory: 95 % of the limit is used.")
+    expect(page.locator("#verdict h2")).to_have_text("Memory for data: 95 % of the limit is used.")
     expect(page.locator("#verdict p")).to_contain_text(["Delete keys, or raise", "This node is not ready."])
+
+
+def test_transaction_in_doubt_is_a_problem(page, node):
+    replace_gauges(page, node, **{'shard_transactions_in_doubt{shard="3"}': 1})
+    page.goto(node.url)
+    expect(page.locator("#verdict h2")).to_have_text("Shard 3 has transactions in doubt.")
 
 
 def test_only_tokens_with_new_delays_are_named_as_slowed(page, node):
@@ -89,10 +95,10 @@ def test_shard_shows_its_load_and_size(servers, page):
 @pytest.mark.parametrize(
     ("gauges", "text"),
     [
-        ({"stored_bytes": KIB, "stored_max_bytes": 4 * KIB}, "Memory1 KiB of 4 KiB"),
+        ({"stored_bytes": KIB, "stored_max_bytes": 4 * KIB}, "Memory for data1 KiB of 4 KiB"),
         ({"disk_free_bytes": KIB, "disk_size_bytes": 4 * KIB}, "Disk3 KiB of 4 KiB"),
         ({"connections": 3, "connections_max": 40}, "Connections3 of 40"),
-        ({"in_flight_bytes": KIB, "in_flight_max_bytes": 8 * KIB}, "Bodies in flight1 KiB of 8 KiB"),
+        ({"in_flight_bytes": KIB, "in_flight_max_bytes": 8 * KIB}, "Memory for requests in progress1 KiB of 8 KiB"),
     ],
     ids=["data", "disk", "connections", "bodies"],
 )
@@ -110,7 +116,7 @@ def test_other_nodes_are_linked(servers, page):
         expect(page.get_by_role("link", name=name)).to_have_attribute("href", f"{other.url}/")
 
 
-@pytest.mark.parametrize(("state", "sentence"), [("silent", "is silent"), ("dead", "is dead"), ("left", "has left")])
+@pytest.mark.parametrize(("state", "sentence"), [("dead", "does not respond"), ("left", "has shut down")])
 def test_state_of_a_node_has_one_word(servers, page, state, sentence):
     alone = ["--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1"]
     node = servers.single("--shards", "1", *alone)
@@ -123,19 +129,27 @@ def test_state_of_a_node_has_one_word(servers, page, state, sentence):
     expect(page.locator("#verdict")).to_contain_text(f"Node n2 {sentence}.")
     expect(page.locator("#shards .down")).to_have_text(f"n2 {state}")
     expect(page.locator("#nodes .dot")).to_have_text(["up", state, "removed"])
+    activity = node.activity() | {"traffic": [], "peers": [{"node": 99, "shard_reads": [0]}]}
+    page.route("**/activity?*", lambda route: route.fulfill(json=activity))
+    expect(page.locator("#verdict h2")).to_have_text("Node n2 is starting or stopping.")
 
 
-def test_lag_includes_the_followers(servers, page):
+def test_lag_includes_only_followers_that_respond(servers, page):
     alone = ["--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1"]
     node = servers.single("--shards", "1", *alone)
     status = json.loads(http("GET", f"{node.url}/cluster")[1])
     follower = status["members"][0] | {"node": 99, "name": "follower"}
     status["members"].append(follower)
     for group in status["groups"]:
-        group.update(voters=[status["node"], 99], lag=2, lagging={"99": 17})
+        group.update(voters=[status["node"], 99], lag=2, lagging={"99": 17_000})
     page.route("**/cluster", lambda route: route.fulfill(json=status))
+    activity = node.activity()
+    page.route("**/activity?*", lambda route: route.fulfill(json=activity))
     page.goto(node.url)
-    expect(page.locator("#shards li")).to_contain_text("lag 17")
+    # The follower has crashed, and is not silent yet.
+    expect(page.locator("#shards li")).to_contain_text("healthy")
+    activity.update(traffic=[], peers=[{"node": 99, "shard_reads": [0]}])
+    expect(page.locator("#shards li")).to_contain_text("a replica is 17k changes behind")
 
 
 def test_shard_of_other_nodes_has_a_leader_and_no_size(servers, page):

@@ -1,8 +1,10 @@
 //! The fast path of a node, whose responses wait for other nodes.
 
+use serde_json::Value as Json;
 use trandb_integration_tests::{
     cluster::ProcessCluster,
-    raw_http::{Connection, Request},
+    eventually,
+    raw_http::{Connection, Request, send_request},
 };
 
 /// Pipelines the requests, and returns the responses without their dates and versions.
@@ -30,6 +32,14 @@ async fn responses(cluster: &ProcessCluster, requests: &[Request]) -> Vec<(Strin
         ));
     }
     responses
+}
+
+/// Returns whether the samples of the second node have a write. No client writes through that node.
+async fn shows_writes(cluster: &ProcessCluster, target: &str) -> bool {
+    let response = send_request(cluster.address(1), &Request::get(target)).await;
+    let activity: Json = serde_json::from_str(&response.text()).expect("JSON");
+    let mut samples = activity["traffic"].as_array().expect("samples").iter();
+    samples.any(|sample| sample["writes"].as_f64() > Some(0.0))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,4 +72,10 @@ async fn both_paths_give_the_same_responses() {
         assert!(fast.1 == regular.1, "body {index}");
     }
     assert!(fast[4].1 == large && fast[6].1 == b"42");
+
+    eventually("another node charts these writes", async || {
+        shows_writes(&cluster, "/activity?cluster=true").await
+    })
+    .await;
+    assert!(!shows_writes(&cluster, "/activity").await);
 }

@@ -231,6 +231,9 @@ pub const FORWARD_WINDOW_BYTES: usize = 9 * 1024 * 1024;
 /// Time for a node to answer a request to itself, such as a probe.
 pub const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Time for a node to report its traffic. The status page waits this long for a node that has just fallen silent.
+pub const TRAFFIC_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// Time for a joining node to answer at its advertised address. The node that checks this owes a
 /// response itself, within [`PEER_REQUEST_TIMEOUT`].
 pub const REACHABILITY_TIMEOUT: Duration = Duration::from_millis(500);

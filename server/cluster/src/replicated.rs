@@ -21,6 +21,7 @@ use trandb_database::{
     shards::{ShardError, ShardStats, Shards},
     sync::Instant,
     task::sleep_coalesced,
+    traffic::{TrafficReport, TrafficSource},
     usage::UsageExchange,
 };
 use trandb_engine::{
@@ -320,6 +321,14 @@ impl ClusterAdmin for ReplicatedShards {
 
     fn usage_exchange(&self) -> &dyn UsageExchange {
         &self.node
+    }
+
+    fn serve_traffic(&self, source: TrafficSource) {
+        self.node.serve_traffic(source);
+    }
+
+    fn peer_traffic(&self, span_ms: u64) -> BoxFuture<'_, Vec<(u64, TrafficReport)>> {
+        Box::pin(self.node.peer_traffic(span_ms))
     }
 
     fn ended_nodes(&self) -> usize {

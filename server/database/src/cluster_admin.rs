@@ -13,7 +13,12 @@ use trandb_common::{
 };
 use trandb_engine::{Shard, ShardId, Ticket};
 
-use crate::{protocol::ProtocolVersion, sync::Instant, usage::UsageExchange};
+use crate::{
+    protocol::ProtocolVersion,
+    sync::Instant,
+    traffic::{TrafficReport, TrafficSource},
+    usage::UsageExchange,
+};
 
 /// Changes to a cluster and its state, through any of its nodes.
 ///
@@ -75,6 +80,12 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Returns this node's access to the usage reports of the cluster.
     fn usage_exchange(&self) -> &dyn UsageExchange;
+
+    /// Sets the source of the traffic reports that other nodes get from this node. Only the first call has an effect.
+    fn serve_traffic(&self, source: TrafficSource);
+
+    /// Fetches the traffic of the last `span_ms` from the other members, by node id. A silent or slow member is left out.
+    fn peer_traffic(&self, span_ms: u64) -> BoxFuture<'_, Vec<(u64, TrafficReport)>>;
 
     /// Returns the number of other nodes whose processes seem to have ended, because they have closed their connections.
     fn ended_nodes(&self) -> usize;

@@ -35,6 +35,7 @@ pub mod shared_by_key;
 pub mod snapshots;
 pub mod sync;
 pub mod task;
+pub mod traffic;
 pub mod transactions;
 pub mod usage;
 pub mod watch;

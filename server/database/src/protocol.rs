@@ -14,7 +14,7 @@
 //! |---|---|
 //! | 12 | all of release `11a1cf2f` |
 //! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
-//! | 14 | nothing yet |
+//! | 14 | the request for a node's traffic. It is sent at every version: an earlier release merely refuses it |
 
 use std::fmt;
 

@@ -45,12 +45,14 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 use trandb_common::Partitioning;
 use trandb_database::{
     clock::Clock,
     protocol::ProtocolVersion,
     task,
+    traffic::{TrafficReport, TrafficSource},
     usage::{UsageExchange, UsageReport},
 };
 use trandb_engine::ShardId;
@@ -60,7 +62,7 @@ use crate::{
     bootstrap::{Bootstrapper, Commitment, IncarnationId},
     group::Group as _,
     ids::NodeId,
-    limits::DRAIN_TIMEOUT,
+    limits::{DRAIN_TIMEOUT, TRAFFIC_TIMEOUT},
     node_health::MemoryUsage,
     peer::{
         Identity, Listener, MemberId, Peers,
@@ -113,6 +115,7 @@ use membership::{
     relocation,
     restart::RestartCheck,
 };
+use peer_request::PeerRequest;
 use replicas::{groups::Groups, incoming_shards::IncomingShards};
 use request_handler::RequestHandler;
 
@@ -190,6 +193,7 @@ impl Node {
                 suspects: tokio::sync::watch::Sender::default(),
                 lagging: tokio::sync::watch::Sender::default(),
                 transfers: tokio::sync::watch::Sender::default(),
+                traffic: OnceLock::new(),
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
                 memory: Arc::new(LocalMemory::new(
                     Arc::clone(&config.settings.ceiling),
@@ -613,6 +617,25 @@ impl Node {
     /// The revision of that map.
     pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
         Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
+    }
+
+    pub(crate) fn serve_traffic(&self, source: TrafficSource) {
+        self.health.traffic.get_or_init(|| source);
+    }
+
+    /// Fetches the traffic of the last `span_ms` from the other members that are not silent.
+    pub(crate) async fn peer_traffic(&self, span_ms: u64) -> Vec<(u64, TrafficReport)> {
+        let mut others = self.groups().map(Groups::other_members).unwrap_or_default();
+        others.retain(|to| !self.health.suspects.borrow().contains(&to.node));
+        let (request, deadline) = (
+            PeerRequest::Traffic(span_ms),
+            Instant::now() + TRAFFIC_TIMEOUT,
+        );
+        let calls = others.iter().map(async |to| {
+            let report: Option<_> = peer_request::send(&self.peers, to, &request, deadline).await?;
+            Some((to.node.0, report?))
+        });
+        join_all(calls).await.into_iter().flatten().collect()
     }
 
     /// The number of other members that have [hung up](crate::transport::Transport::has_hung_up).

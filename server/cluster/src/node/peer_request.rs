@@ -72,6 +72,10 @@ pub(crate) enum PeerRequest {
     BeginMembersEpochAtVersion(Epoch, ProtocolVersion),
     /// Gives an encoded map to a former member that has missed its recovery. The response is empty.
     TellRecovery(Vec<u8>),
+    /// Fetches the receiver's `TrafficReport` of this many milliseconds. The response is an `Option`.
+    ///
+    /// It is sent at every version: a release before version 14 refuses it as malformed, and keeps the connection.
+    Traffic(u64),
 }
 
 /// A request for a shard that the receiver leads.

@@ -156,6 +156,10 @@ async fn handle_peer_request(
                 .reserve_memory(groups, shard, bytes),
         ),
         PeerRequest::Usage => encode(&member.usage.own()),
+        PeerRequest::Traffic(span_ms) => {
+            let source = member.local_shards.health.traffic.get();
+            encode(&source.and_then(|report| report(span_ms)))
+        }
         PeerRequest::BeginMembersEpoch(epoch) => {
             encode(&Box::pin(begin_members_epoch(groups, Restart::in_epoch(epoch))).await)
         }

@@ -60,19 +60,18 @@ export function* backupFindings(scrape) {
 export function showBackups(scrape) {
   const { regular, continuous, interval } = backupsOf(scrape);
   const moment = (time) => `${formatDuration(serverTime - time)} ago, ${new Date(time * 1000).toLocaleString()}`;
-  const missing = interval > 0 ? "none yet" : "none: this node has no --backup-dir";
+  byId("backups-card").hidden = !(interval > 0 || regular || continuous);
   const rows = [
-    ["Last regular backup", regular ? moment(regular) : missing],
-    interval > 0 && ["Interval", formatDuration(interval)],
+    ["Last regular backup", regular ? moment(regular) : "none yet"],
+    interval > 0 && ["Time between backups", formatDuration(interval)],
     continuous && ["Changes saved until", moment(continuous)],
   ];
   update("backups", rows.filter(Boolean).map(([name, text]) => spread(name, small(text))));
 }
 
 export function showClaims() {
-  byId("claims").hidden = claims.length === 0 && claimsFailure === "";
-  byId("claim-table").hidden = claims.length === 0;
-  byId("claims-failure").textContent = claimsFailure && `The present claims are unknown. ${claimsFailure}`;
+  byId("claims").hidden = claims.length === 0;
+  byId("claims-failure").textContent = claimsFailure && `This list may be out of date. ${claimsFailure}`;
   update("claim-rows", claims.map(({ id, prefix, purpose }) => element("tr", {},
     element("td", {}, prefix === "" ? "all keys" : element("code", {}, visible(prefix))),
     element("td", {}, element("span", { class: `dot ${purpose === "restore" ? "problem" : "blue"}` }, purpose)),

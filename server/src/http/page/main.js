@@ -13,16 +13,17 @@ async function refresh() {
   // The claims take a second to fail while a shard is down, so nothing waits for them.
   refreshClaims(POLL_OPTIONS);
   const scrape = new Scrape(await (await request("/metrics", POLL_OPTIONS)).text(), lastScrape);
-  const { events, errors } = await readActivity(POLL_OPTIONS);
+  const { events, errors, peers } = await readActivity(POLL_OPTIONS);
   [lastScrape, lastContact] = [scrape, new Date()];
-  const shards = shardsOf(cluster, scrape);
+  const shards = shardsOf(cluster, scrape, peers);
   showInDoubt(shards, shards.some(({ inDoubt }) => inDoubt > 0) ? await transactionsInDoubt() : []);
-  showVerdict(findingsOf(cluster, scrape, shards, errors, backupFindings(scrape)));
+  showVerdict(findingsOf(cluster, scrape, shards, { errors, peers }, backupFindings(scrape)));
   showIdentity(cluster, scrape);
+  showScope(cluster);
   showTraffic();
   showEvents(cluster, events);
   showShards(cluster, shards);
-  showNodes(cluster, shards);
+  showNodes(cluster);
   showCapacity(scrape);
   showBackups(scrape);
   showClaims();

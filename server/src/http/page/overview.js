@@ -2,6 +2,8 @@
 
 const SHARDS_SHOWN_MAX = 256;
 const IN_DOUBT_SHOWN_MAX = 10;
+/** The smaller budgets of memory are shown from this share of their limits on. */
+const MINOR_SHARE_MIN = 0.1;
 
 const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", {}, part) : part));
 
@@ -35,9 +37,8 @@ function showShards(cluster, shards) {
   const shown = shards.slice(0, SHARDS_SHOWN_MAX);
   const loadMax = Math.max(1, ...shown.map(({ reads, writes }) => reads + writes));
   const extent = shown.length < shards.length ? `the first ${shown.length} of ${shards.length}; ` : "";
-  const sources = cluster.clustered ? ": reads through this node, writes through all" : "";
   const patterns = cluster.partitions ? `partitions ${cluster.partitions.map(visible).join(" ")}; ` : "";
-  update("shards-note", [element("span", {}, `${patterns}${extent}bars compare the load${sources}`)]);
+  update("shards-note", [element("span", {}, `${patterns}${extent}a longer bar means more requests`)]);
   byId("shards").classList.toggle("compact", !cluster.clustered);
   update("shards", shown.map((shard) => shardTile(shard, loadMax)));
 }
@@ -54,32 +55,34 @@ function shardTile({ id, tone = "", state, replicas, reads, writes, keys, bytes,
     replicas && element("div", { class: "replicas" }, ...replicas.map(chip)),
     bar((reads + writes) / loadMax, "blue"),
     spread(small(`${counted(reads, "read")}/s`), isHeld && small(`${counted(writes, "write")}/s`)),
-    isHeld && spread(...(replicas ? [size.join(", "), `lag ${formatCount(lag)}`] : size).map(small)));
+    isHeld && spread(...size.map(small)),
+    lag > LAG_ENTRIES_MAX && small(`a replica is ${formatCount(lag)} changes behind`));
 }
 
-function showNodes(cluster, shards) {
-  const alone = { name: "single server", node: null, address: location.host, state: "up", zone: "", holds: shards.length };
-  const members = cluster.clustered ? cluster.members : [alone];
+function showNodes(cluster) {
+  const { members } = cluster;
+  byId("nodes-card").hidden = members.length === 0;
   const removed = (cluster.removed ?? []).map((member) => ({ ...member, isRemoved: true }));
   byId("nodes-note").textContent = `${members.filter(({ state }) => state === "up").length} of ${members.length} up`;
+  byId("nodes-card").classList.toggle("no-zones", members.every(({ zone }) => zone === ""));
   update("nodes", [...members, ...removed].map(({ name, node, address, state, zone, holds, isRemoved }) => {
     const [tone, word] = state === "up" ? (isRemoved ? ["", "removed"] : ["good", state]) : ["problem", isRemoved ? `removed, ${state}` : state];
     const led = cluster.groups.filter((group) => state === "up" && group.shard !== null && group.leader === node);
     const isMe = node === cluster.node;
     const title = isMe ? element("b", {}, visible(name)) : element("a", { href: `${location.protocol}//${address}/` }, visible(name));
     return element("tr", {},
-      element("td", {}, title, small(visible(address))),
+      element("td", {}, title, element("small", {}, ...visible(address).split(/(?=:\d+$)/).map((part) => element("span", {}, part)))),
       element("td", {}, element("span", { class: `dot ${tone}` }, word)),
       element("td", {}, visible(zone) || "–"),
-      element("td", { class: "number" }, holds),
-      element("td", { class: "number" }, cluster.clustered ? led.length : "–"));
+      element("td", { class: "roles" }, element("span", {}, `holds ${holds},`), " ", element("span", {}, `leads ${led.length}`)));
   }));
 }
 
 function showCapacity(scrape) {
   const onDisk = scrape.value("log_bytes") + scrape.value("snapshot_bytes");
-  update("capacity", resourcesOf(scrape).map(({ name, used, limit, format, share }) => {
-    if (!limit) return spread(name, small(Number.isNaN(onDisk) ? "none: the data is in memory only" : "unknown"));
+  const shown = resourcesOf(scrape).filter(({ isMinor, share }) => !isMinor || share >= MINOR_SHARE_MIN);
+  update("capacity", shown.map(({ name, used, limit, format, share }) => {
+    if (!limit) return spread(name, small(Number.isNaN(onDisk) ? "not used: the data is in memory only" : "unknown"));
     const own = name === "Disk" ? ` (TranDB: ${formatBytes(onDisk)})` : "";
     return element("div", {},
       spread(name, small(`${format(used)} of ${format(limit)}${own}`)),

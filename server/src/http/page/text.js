@@ -29,6 +29,8 @@ function visible(text) {
   return text.replace(/[\\\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, escape);
 }
 
+const namesOf = (members) => members.map(({ name }) => visible(name));
+
 function formatCount(count) {
   if (count >= 1e6) return `${+(count / 1e6).toPrecision(3)}M`;
   if (count >= 1e4) return `${+(count / 1e3).toPrecision(3)}k`;

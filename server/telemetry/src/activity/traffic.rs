@@ -1,12 +1,10 @@
 //! Rates and percentiles of the requests for data, from two readings of their counters.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use prometheus_client::{encoding::prometheus_text::encode, registry::Registry};
 use serde::Serialize;
+use trandb_database::traffic::{TrafficInterval, TrafficReport};
 use utoipa::ToSchema;
 
 use crate::metrics::{Metrics, WAIT_BUCKETS_SECONDS};
@@ -14,7 +12,7 @@ use crate::metrics::{Metrics, WAIT_BUCKETS_SECONDS};
 /// The beginnings of the routes for data. Probes, scrapes and watches are no traffic.
 const DATA_ROUTES: [&str; 4] = ["/keys", "/values", "/count", "/transactions"];
 
-/// The requests for keys and transactions that a node has answered since the previous sample.
+/// The requests for keys and transactions that were answered since the previous sample.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct TrafficSample {
@@ -38,6 +36,51 @@ pub struct TrafficSample {
     pub p99_seconds: Option<f64>,
 }
 
+impl TrafficSample {
+    pub(super) fn new(interval: TrafficInterval) -> Self {
+        let seconds = seconds(interval.end_ms - interval.start_ms);
+        let [reads, writes, transactions, failures] = interval.requests.map(|it| it / seconds);
+        let [buckets @ .., total] = interval.buckets;
+        let percentile = |share: f64| (total > 0.0).then(|| value_at_rank(&buckets, total * share));
+        Self {
+            time_ms: interval.end_ms,
+            reads,
+            writes,
+            transactions,
+            failures,
+            errors: interval.errors.into_iter().collect(),
+            median_seconds: percentile(0.5),
+            p99_seconds: percentile(0.99),
+        }
+    }
+}
+
+/// Spreads the counts of `peer` over the intervals of `own` that have the same age, in proportion to their overlap.
+pub(super) fn add_overlaps(own: &mut TrafficReport, peer: &TrafficReport) {
+    let on_own_clock = |time_ms| {
+        own.time_ms
+            .saturating_sub(peer.time_ms.saturating_sub(time_ms))
+    };
+    for part in &peer.intervals {
+        let (start_ms, end_ms) = (on_own_clock(part.start_ms), on_own_clock(part.end_ms));
+        let first = own.intervals.partition_point(|it| it.end_ms <= start_ms);
+        let later = own.intervals[first..].iter_mut();
+        for sum in later.take_while(|it| it.start_ms < end_ms && start_ms < end_ms) {
+            let overlap_ms = sum.end_ms.min(end_ms) - sum.start_ms.max(start_ms);
+            let share = seconds(overlap_ms) / seconds(end_ms - start_ms);
+            let totals = sum.requests.iter_mut().chain(&mut sum.buckets);
+            for (total, count) in totals.zip(part.requests.iter().chain(&part.buckets)) {
+                *total += count * share;
+            }
+            sum.errors.extend(part.errors.iter().cloned());
+        }
+    }
+}
+
+fn seconds(millis: u64) -> f64 {
+    Duration::from_millis(millis).as_secs_f64()
+}
+
 /// The counters of the routes for data, by name and labels.
 #[derive(Debug)]
 pub(super) struct Counters(BTreeMap<String, f64>);
@@ -58,48 +101,36 @@ impl Counters {
         Self(counters.collect())
     }
 
-    /// Returns the traffic since `earlier`, which was read `elapsed` ago.
-    pub(super) fn since(&self, earlier: &Self, elapsed: Duration, time_ms: u64) -> TrafficSample {
-        let mut sample = TrafficSample {
-            time_ms,
-            ..TrafficSample::default()
-        };
-        let (mut answered, mut errors) = (0.0, BTreeSet::new());
+    /// Returns the traffic since `earlier`, without its times.
+    pub(super) fn since(&self, earlier: &Self) -> TrafficInterval {
+        let (mut interval, mut answered) = (TrafficInterval::default(), 0.0);
+        let [reads, writes, transactions, failures] = &mut interval.requests;
         for (series, count) in self.increases(earlier, "requests_total{") {
             let value_of = |name| label(series, name).unwrap_or_default();
             answered += count;
-            let rate = match value_of("method") {
+            match value_of("method") {
                 _ if value_of("status").starts_with('5') => {
-                    errors.insert(value_of("error").to_owned());
-                    &mut sample.failures
+                    interval.errors.insert(value_of("error").to_owned());
+                    *failures += count;
                 }
-                "GET" | "HEAD" => &mut sample.reads,
-                "POST" if value_of("route").starts_with("/transactions") => {
-                    &mut sample.transactions
-                }
-                "PUT" | "DELETE" | "POST" => &mut sample.writes,
-                _ => continue,
-            };
-            *rate += count / elapsed.as_secs_f64();
+                "GET" | "HEAD" => *reads += count,
+                "POST" if value_of("route").starts_with("/transactions") => *transactions += count,
+                "PUT" | "DELETE" | "POST" => *writes += count,
+                _ => {}
+            }
         }
-        sample.errors = errors.into_iter().filter(|code| !code.is_empty()).collect();
+        interval.errors.remove("");
 
         let timed = self.increases(earlier, "request_wait_seconds_count{");
         let timed: f64 = timed.map(|(_, count)| count).sum();
-        let total = timed.max(answered);
         // Requests that did not wait are not timed. They belong into the first bucket.
-        let mut buckets = [total - timed; WAIT_BUCKETS_SECONDS.len()];
+        interval.buckets = [(answered - timed).max(0.0); WAIT_BUCKETS_SECONDS.len() + 1];
         for (series, count) in self.increases(earlier, "request_wait_seconds_bucket{") {
-            let bound = label(series, "le").and_then(|bound| bound.parse::<f64>().ok());
-            let holds = |upper: &f64| bound.is_some_and(|bound| bound <= *upper);
-            if let Some(index) = WAIT_BUCKETS_SECONDS.iter().position(holds) {
-                buckets[index] += count;
+            if let Some(bound) = label(series, "le").and_then(|bound| bound.parse::<f64>().ok()) {
+                interval.buckets[WAIT_BUCKETS_SECONDS.partition_point(|it| *it < bound)] += count;
             }
         }
-        let percentile = |share: f64| (total > 0.0).then(|| value_at_rank(&buckets, total * share));
-        sample.median_seconds = percentile(0.5);
-        sample.p99_seconds = percentile(0.99);
-        sample
+        interval
     }
 
     /// Returns the counters that begin with `name` and have grown since `earlier`, each with its increase.
@@ -141,13 +172,19 @@ mod tests {
     use super::*;
     use crate::metrics::{ErrorCodeLabel, RequestLabels};
 
-    /// Returns the sample of two seconds in which `requests` ran. They have run once before, too.
-    fn sample_of(requests: impl Fn(&Metrics)) -> TrafficSample {
+    /// Returns an interval of two seconds in which `requests` ran. They have run once before, too.
+    fn interval_of(requests: impl Fn(&Metrics)) -> TrafficInterval {
         let metrics = Metrics::default();
         requests(&metrics);
         let earlier = Counters::read(&metrics);
         requests(&metrics);
-        Counters::read(&metrics).since(&earlier, Duration::from_secs(2), 0)
+        let mut interval = Counters::read(&metrics).since(&earlier);
+        interval.end_ms = 2000;
+        interval
+    }
+
+    fn sample_of(requests: impl Fn(&Metrics)) -> TrafficSample {
+        TrafficSample::new(interval_of(requests))
     }
 
     fn answer(metrics: &Metrics, method: &Method, route: &'static str, status: u16) {
@@ -204,7 +241,35 @@ mod tests {
     }
 
     #[test]
+    fn cluster_has_the_percentiles_and_errors_of_all_its_requests() {
+        let report_of = |interval| {
+            let mut report = TrafficReport::default();
+            (report.time_ms, report.intervals) = (2000, vec![interval]);
+            report
+        };
+        let fast =
+            |metrics: &Metrics| (0..98).for_each(|_| answer(metrics, &Method::GET, "/keys", 200));
+        let slow = |metrics: &Metrics| {
+            for _ in 0..2 {
+                answer(metrics, &Method::GET, "/keys", 503);
+                metrics.record_wait(RequestLabels::GET_KEY, Duration::from_millis(200));
+            }
+        };
+        let mut cluster = report_of(interval_of(fast));
+        add_overlaps(&mut cluster, &report_of(interval_of(slow)));
+        let one_node = sample_of(|metrics| {
+            fast(metrics);
+            slow(metrics);
+        });
+        assert_eq!(TrafficSample::new(cluster.intervals.remove(0)), one_node);
+    }
+
+    #[test]
     fn idle_node_has_no_percentiles() {
-        assert_eq!(sample_of(|_| ()), TrafficSample::default());
+        let idle = TrafficSample {
+            time_ms: 2000,
+            ..TrafficSample::default()
+        };
+        assert_eq!(sample_of(|_| ()), idle);
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use tokio::sync::watch;
+use trandb_database::traffic::TrafficSource;
 use trandb_engine::ShardId;
 use trandb_storage::{DiskState, Journal};
 
@@ -31,6 +32,8 @@ pub(crate) struct LocalHealth {
     pub(crate) lagging: watch::Sender<BTreeMap<NodeId, ShardId>>,
     /// Its transfers of leadership that have not lasted.
     pub(crate) transfers: watch::Sender<BTreeMap<GroupId, Transfer>>,
+    /// Unset until it serves clients.
+    pub(crate) traffic: OnceLock<TrafficSource>,
 }
 
 impl LocalHealth {
