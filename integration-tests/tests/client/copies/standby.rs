@@ -276,20 +276,29 @@ async fn promotion_ends_a_mirror_whose_source_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn end_of_a_claim_outlasts_a_busy_mirror() {
     let (source, target) = sites().await;
+    assert_eq!(run(&source, target.client(), None).await, None);
     target.delay("/cluster", Duration::from_millis(20));
-    let (writer, client) = (source.client(), target.client());
-    let write = async {
-        for number in 0..1_000 {
-            writer.put("k", number.to_string()).await.expect("written");
+    let client = target.client();
+    let claim = client.list_claims().await.expect("a list").remove(0);
+    let state = client.get(STATE_KEY).await.expect("read").expect("a state");
+    let operations = TransactionOps {
+        writes: vec![put(STATE_KEY, str::from_utf8(&state.value).expect("JSON"))],
+        ..TransactionOps::default()
+    };
+    let mut predicates = Predicates::default();
+    predicates.set_claim(claim.clone(), ClaimAction::Use);
+    // Like a busy mirror, it rewrites the state faster than anybody can read and replace it.
+    let mirror = async {
+        while client
+            .commit_under_new_id(&operations, &predicates)
+            .await
+            .is_ok()
+        {
             sleep(Duration::from_millis(4)).await;
         }
     };
-    let end = async {
-        sleep(Duration::from_millis(500)).await;
-        let claim = client.list_claims().await.expect("a list").remove(0);
-        abandon(&client, &claim).await.expect("ended")
-    };
-    let ((), _, has_ended_both) = tokio::join!(write, run(&source, target.client(), None), end);
+    let ((), ended) = tokio::join!(mirror, abandon(&client, &claim));
+    let has_ended_both = ended.expect("ended");
     let state = client.get(STATE_KEY).await.expect("read");
     assert!(has_ended_both && state.is_none_or(|it| MirrorState::parse(&it.value).is_none()));
     assert_eq!(client.list_claims().await.expect("a list"), []);
