@@ -297,11 +297,8 @@ openapi-test: _programs (_python-tools "openapi" "--requirement integration-test
 
 # Judge the histories of the Rust, Python and JavaScript clients under faults (needs Python and Node.js)
 [group('single suites')]
-clients-proof SEED="1": (_clients-proof SEED "--include-ignored")
-
-# With `--ignored` it leaves out the runs of the Rust client, which `cargo test` has
-_clients-proof SEED SELECTION: _python-client _javascript-client _programs
-    TRANDB_SEED={{ SEED }} {{ integration }} {{ SELECTION }} --show-output --test-threads 2 drivers::
+clients-proof SEED="1": _python-client _javascript-client _programs
+    TRANDB_SEED={{ SEED }} {{ integration }} --include-ignored --show-output --test-threads 2 drivers::
 
 # Run the table of network cases with all clients and the command (needs Linux, Node.js, cc and openssl)
 [group('single suites')]
@@ -328,7 +325,7 @@ sim SEED:
 # Run the simulated clients with N seeds of each workload
 [group('simulations and searches')]
 sim-many N:
-    TRANDB_SEEDS={{ N }} {{ integration }} simulation::seeds:: --nocapture
+    TRANDB_SEEDS={{ N }} {{ integration }} --include-ignored simulation::seeds:: --nocapture
 
 # Run nodes and transactions in the simulated network with N seeds of each kind
 [group('simulations and searches')]

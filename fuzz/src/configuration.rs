@@ -9,7 +9,7 @@ use trandb_server::{
     App, Config, Database, LocalShards,
     config::{ByteLimits, CommandLine, MemoryLimit},
     connection::{self, serve_stream},
-    http::Settings,
+    http::{ServerShards, Settings},
     memory::MemoryBudget,
     transactions::TransactionContext,
 };
@@ -126,7 +126,7 @@ async fn check_put(config: &Config, sizes: ByteLimits) {
     assert_eq!(response.get(9..12), Some("200"), "{config:?}: {response}");
 }
 
-fn app(config: &Config, sizes: ByteLimits) -> App<LocalShards> {
+fn app(config: &Config, sizes: ByteLimits) -> App<ServerShards> {
     let memory = Arc::new(MemoryBudget::new(sizes.memory_limit));
     let settings = Settings {
         limits: Limits::new(
@@ -138,7 +138,7 @@ fn app(config: &Config, sizes: ByteLimits) -> App<LocalShards> {
     };
     App::new(
         Database::new(
-            LocalShards::new(config.shards(), EPOCH, memory),
+            ServerShards::Plain(LocalShards::new(config.shards(), EPOCH, memory)),
             TransactionContext::new(EPOCH, 0),
         ),
         settings,

@@ -23,9 +23,10 @@ use trandb_server::{
     App, Database, LocalShards, Shards,
     access::{AccessControl, Principal},
     database::ValueWithTtl,
+    http::ServerShards,
     memory::MemoryBudget,
     metrics::Metrics,
-    shards::{BoxedShards, ShardError},
+    shards::ShardError,
     telemetry::Telemetry,
 };
 
@@ -163,7 +164,9 @@ impl<const HAS_TRY_OPS: bool> LateShards<HAS_TRY_OPS> {
 }
 
 impl<const HAS_TRY_OPS: bool> Shards for LateShards<HAS_TRY_OPS> {
-    const HAS_TRY_OPS: bool = HAS_TRY_OPS;
+    fn has_try_ops(&self) -> bool {
+        HAS_TRY_OPS
+    }
 
     fn count(&self) -> NonZeroU16 {
         self.shared.shards.count()
@@ -246,7 +249,7 @@ impl<const HAS_TRY_OPS: bool> Shards for LateShards<HAS_TRY_OPS> {
 /// The server's service, except that the fast path has its own handle to the shards, which counts its waits.
 #[derive(Clone)]
 pub(super) struct LateService<const IS_ON_DISK: bool> {
-    app: App<BoxedShards>,
+    app: App<ServerShards>,
     fast_path: Arc<Database<LateShards<IS_ON_DISK>>>,
 }
 
@@ -270,7 +273,7 @@ impl<const IS_ON_DISK: bool> LateService<IS_ON_DISK> {
             is_of_fast_path: true,
         };
         Self {
-            app: super::app_over(BoxedShards::new(regular_path), memory_bytes_max),
+            app: super::app_over(ServerShards::boxed(regular_path), memory_bytes_max),
             fast_path: Arc::new(super::database(fast_path)),
         }
     }

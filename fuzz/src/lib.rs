@@ -35,7 +35,11 @@ mod transaction_body;
 use std::{future::Future, num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::wire::Limits;
-use trandb_server::{App, Database, LocalShards, Shards, http::Settings, memory::MemoryBudget};
+use trandb_server::{
+    App, Database, LocalShards, Shards,
+    http::{ServerShards, Settings},
+    memory::MemoryBudget,
+};
 
 pub use self::{
     changes_file::changes_file,
@@ -106,12 +110,15 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Creates an empty server with a memory limit.
-fn app(shards: NonZeroU16, memory_bytes_max: u64) -> App<LocalShards> {
+fn app(shards: NonZeroU16, memory_bytes_max: u64) -> App<ServerShards> {
     let memory = Arc::new(MemoryBudget::new(memory_bytes_max));
-    app_over(LocalShards::new(shards, EPOCH, memory), memory_bytes_max)
+    app_over(
+        ServerShards::Plain(LocalShards::new(shards, EPOCH, memory)),
+        memory_bytes_max,
+    )
 }
 
-fn app_over<S: Shards>(shards: S, memory_bytes_max: u64) -> App<S> {
+fn app_over(shards: ServerShards, memory_bytes_max: u64) -> App<ServerShards> {
     let settings = Settings {
         limits: Limits::new(memory_bytes_max, IN_FLIGHT_BYTES_MAX, CONNECTIONS_MAX),
         body_timeout: BODY_TIMEOUT,

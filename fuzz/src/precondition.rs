@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, Request, header};
 use http_body_util::Full;
 use trandb_common::Version;
-use trandb_server::{App, LocalShards};
+use trandb_server::{App, http::ServerShards};
 
 use super::{EPOCH, response::CheckedResponse};
 
@@ -105,7 +105,7 @@ fn check_version_text(text: &str) {
 
 /// A server and the expected state of its only key.
 struct Run {
-    app: App<LocalShards>,
+    app: App<ServerShards>,
     /// The counter of the last write. The only shard contains only this key.
     counter: u64,
     present: bool,

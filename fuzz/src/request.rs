@@ -16,7 +16,7 @@ use http::{HeaderName, HeaderValue, Method, Request, Uri, header};
 use http_body::{Frame, SizeHint};
 use tokio::time::{Instant, Sleep};
 use trandb_common::{InvalidKey, Key, Version, limits::VALUE_BYTES_MAX, path, wire::ListPage};
-use trandb_server::{App, LocalShards};
+use trandb_server::{App, http::ServerShards};
 
 use super::{BODY_TIMEOUT, key::expected_of_segment, response::CheckedResponse};
 
@@ -176,7 +176,7 @@ pub fn request(data: &[u8]) {
 
 /// A server and its expected contents.
 struct Run {
-    app: App<LocalShards>,
+    app: App<ServerShards>,
     stored: BTreeMap<Key, (Vec<u8>, Version)>,
 }
 

@@ -12,7 +12,7 @@ use trandb_server::{
     App, Config, Database, LocalShards,
     config::CommandLine,
     connection,
-    http::{BoxError, Settings},
+    http::{BoxError, ServerShards, Settings},
     local::{new_epoch, wall_clock},
     memory::MemoryBudget,
     transactions::TransactionContext,
@@ -24,7 +24,9 @@ use crate::raw_http::{Body, Request, Response};
 #[derive(Debug, Clone)]
 pub struct InProcessServer {
     /// The HTTP service.
-    pub app: App<LocalShards>,
+    pub app: App<ServerShards>,
+    /// Its shards.
+    pub shards: LocalShards,
     /// Memory accounting of its shards.
     pub memory: Arc<MemoryBudget>,
     config: Config,
@@ -53,9 +55,13 @@ impl InProcessServer {
         };
         Self {
             app: App::new(
-                Database::new(local, TransactionContext::new(new_epoch(), time)),
+                Database::new(
+                    ServerShards::Plain(local.clone()),
+                    TransactionContext::new(new_epoch(), time),
+                ),
                 settings,
             ),
+            shards: local,
             memory,
             config,
         }

@@ -118,6 +118,7 @@ macro_rules! replays {
         mod mutations {
             $(
                 #[test]
+                #[ignore = "slow: just check"]
                 fn $target() {
                     super::run_mutations(stringify!($target));
                 }

@@ -246,6 +246,7 @@ impl Release {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just check"]
 async fn files_of_each_release_open_whole() {
     for name in RELEASES {
         println!("release {name}");

@@ -19,6 +19,7 @@ pub mod http;
 pub mod load;
 pub mod peer_network;
 mod reexports;
+pub mod run;
 pub mod testing;
 
 #[expect(deprecated, reason = "programs may still use this name")]

@@ -1,12 +1,10 @@
 //! `trandb-server`: a single in-memory server, or one node of a cluster.
 
-mod run;
-
 const _: () = assert!(
     !trandb_database::sync::IS_SCHEDULED,
     "the feature `shuttle` is for `just interleavings` alone"
 );
 
 fn main() -> std::process::ExitCode {
-    run::main()
+    trandb_server::run::main()
 }

@@ -14,20 +14,20 @@ use trandb_http::{
     connection::{LAST_REQUEST_TIMEOUT, Settings, serve_stream_until},
 };
 use trandb_local::{LocalShards, MemoryBudget, persistence::open_directory};
-use trandb_server::App;
+use trandb_server::{App, http::ServerShards};
 use trandb_storage::{DataDir, Journal, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
 const EPOCH: u64 = 1;
 /// A PUT without the last five bytes of its body.
 const HALF_A_PUT: &str = "PUT /keys/a HTTP/1.1\r\nhost: h\r\ncontent-length: 10\r\n\r\nfirst";
 
-fn app() -> App<LocalShards> {
+fn app() -> App<ServerShards> {
     let memory = Arc::new(MemoryBudget::new(1 << 20));
     app_over(LocalShards::new(NonZeroU16::MIN, EPOCH, memory))
 }
 
 /// A service whose disk syncs only at each step of the journal.
-fn app_on_disk() -> (App<LocalShards>, Arc<Journal>) {
+fn app_on_disk() -> (App<ServerShards>, Arc<Journal>) {
     let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("empty");
     let options = JournalOptions {
         segment_bytes: 4_096,
@@ -40,19 +40,22 @@ fn app_on_disk() -> (App<LocalShards>, Arc<Journal>) {
     (app_over(local), journal)
 }
 
-fn app_over(local: LocalShards) -> App<LocalShards> {
+fn app_over(local: LocalShards) -> App<ServerShards> {
     let settings = trandb_server::http::Settings {
         limits: Limits::new(1 << 20, 1 << 20, 1),
         body_timeout: Duration::from_secs(1),
     };
     App::new(
-        Database::new(local, TransactionContext::new(EPOCH, 0)),
+        Database::new(
+            ServerShards::Plain(local),
+            TransactionContext::new(EPOCH, 0),
+        ),
         settings,
     )
 }
 
 /// The client's end of a connection to `app`, and the sender of its shutdown signal.
-fn connect(app: &App<LocalShards>) -> (DuplexStream, watch::Sender<()>) {
+fn connect(app: &App<ServerShards>) -> (DuplexStream, watch::Sender<()>) {
     let drain = watch::Sender::new(());
     let (client, server) = duplex(64 * 1024);
     let settings = Settings {
@@ -70,7 +73,7 @@ fn connect(app: &App<LocalShards>) -> (DuplexStream, watch::Sender<()>) {
 }
 
 /// Signals the shutdown, and lets half of [`LAST_REQUEST_TIMEOUT`] pass.
-async fn begin_to_drain(app: &App<LocalShards>, drain: &watch::Sender<()>) {
+async fn begin_to_drain(app: &App<ServerShards>, drain: &watch::Sender<()>) {
     app.enter(Phase::Draining);
     drain.send_replace(());
     sleep(LAST_REQUEST_TIMEOUT / 2).await;

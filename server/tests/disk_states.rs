@@ -17,7 +17,10 @@ use trandb_local::{
     LocalShards, MemoryBudget,
     persistence::{SnapshotTask, open_directory},
 };
-use trandb_server::{App, http::Settings};
+use trandb_server::{
+    App,
+    http::{ServerShards, Settings},
+};
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, StreamId, disk::SimulatedDisk,
 };
@@ -31,7 +34,8 @@ struct Service {
     disk: SimulatedDisk,
     journal: Arc<Journal>,
     snapshots: SnapshotTask,
-    app: App<LocalShards>,
+    app: App<ServerShards>,
+    shards: LocalShards,
 }
 
 impl Service {
@@ -53,7 +57,10 @@ impl Service {
         journal.step().expect("a working disk");
         let memory = Arc::new(MemoryBudget::new(1 << 30));
         let (shards, snapshots) = LocalShards::with_log(opened, memory);
-        let database = Database::new(shards, TransactionContext::new(EPOCH, 1));
+        let database = Database::new(
+            ServerShards::Plain(shards.clone()),
+            TransactionContext::new(EPOCH, 1),
+        );
         let settings = Settings {
             limits: Limits::new(1 << 30, 1 << 24, 1),
             body_timeout: Duration::from_secs(1),
@@ -63,6 +70,7 @@ impl Service {
             journal,
             snapshots,
             app: App::new(database, settings),
+            shards,
         }
     }
 
@@ -183,7 +191,7 @@ async fn expiry_is_not_shown_before_it_is_logged() {
     for expires in (1..).map(LogTime) {
         let now = LogTime::default();
         let log_changes = Command::LogChanges { expires, now };
-        let shards = service.app.database().shards();
+        let shards = &service.shards;
         if shards
             .execute(ShardId(0), &log_changes, Instant::now())
             .await
@@ -442,10 +450,7 @@ async fn no_response_shows_a_write_before_its_sync() {
 #[tokio::test(start_paused = true)]
 async fn shard_counts_no_key_before_its_sync() {
     let service = Service::with_keys(&SimulatedDisk::new(1), Fsync::Always).await;
-    let (shards, count) = (
-        service.app.database().shards(),
-        Query::Count(ListQuery::new("new", 1)),
-    );
+    let (shards, count) = (&service.shards, Query::Count(ListQuery::new("new", 1)));
     tokio::spawn(service.request("PUT /keys/new value"));
     sleep(MOMENT).await;
     let mut waiting = 0;

@@ -141,7 +141,10 @@ impl fmt::Display for TestId {
         if self.uses_simulated_network() {
             return write!(f, "just cluster-sim 20 --exact {test}");
         }
-        write!(f, "cargo test -p {package} {binary} -- --exact {test}")
+        write!(
+            f,
+            "cargo test -p {package} {binary} -- --include-ignored --exact {test}"
+        )
     }
 }
 
@@ -345,7 +348,7 @@ mod tests {
         assert_eq!(bug.description, "One is two.");
         assert_eq!(
             bug.found_by.expect("a test").to_string(),
-            "cargo test -p p --test b -- --exact t::name"
+            "cargo test -p p --test b -- --include-ignored --exact t::name"
         );
         assert_eq!(bug.seeds_max, Some(7));
         let folded = HEADER.replace("One is two", "One is\n  two");

@@ -273,8 +273,8 @@ mod tests {
         assert_eq!(unwoven.collect::<Vec<_>>(), [""; 0]);
     }
 
-    /// It fails as soon as a module of tests moves, or a named test is ignored. Only a run of the bugs shows that the
-    /// tests themselves exist.
+    /// It fails as soon as a module of tests moves, or a named test leaves the gate. Only a run of the bugs shows that
+    /// the tests themselves exist.
     #[test]
     fn every_named_test_is_in_a_module_and_in_the_gate() {
         let root = working_copy::repository_root();
@@ -307,7 +307,8 @@ mod tests {
                 .filter_map(|file| std::fs::read_to_string(file).ok());
             let is_ignored = |item: &str| item.contains(&function) && item.contains("#[ignore");
             (module.is_dir() || files[0].is_file())
-                && !texts.any(|text| text.split("\n\n").any(is_ignored))
+                && (test_run::is_slow_test_of_the_gate(&test.test)
+                    || !texts.any(|text| text.split("\n\n").any(is_ignored)))
         };
         let mut bugs = bug::all(root).unwrap();
         bugs.retain(|bug| !bug.found_by.as_ref().is_some_and(exists));

@@ -7,6 +7,7 @@ use std::{
     io::{self, Read as _, Seek as _, SeekFrom},
     path::Path,
     process::{Command, ExitStatus},
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
@@ -190,7 +191,12 @@ impl Run<'_> {
         command
             .args(["-c", WITHIN_LIMITS, &cpu_seconds.to_string()])
             .arg(&binary.executable)
-            .args(["--show-output", "--exact", &self.test.test])
+            .args([
+                "--show-output",
+                "--include-ignored",
+                "--exact",
+                &self.test.test,
+            ])
             .current_dir(&binary.folder)
             .env("CARGO_MANIFEST_DIR", &binary.folder)
             .env("CARGO_PKG_NAME", &self.test.package)
@@ -219,7 +225,19 @@ impl Run<'_> {
     }
 }
 
-/// The names of the tests of a binary that are not ignored.
+/// Whether `just check` runs this ignored test among its slow tests.
+pub(crate) fn is_slow_test_of_the_gate(test: &str) -> bool {
+    static PARTS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let suites: toml::Table = include_str!("../../../.ci/suites.toml")
+            .parse()
+            .expect("TOML");
+        let parts = suites["suites"]["slow-tests"]["ignored"].clone();
+        parts.try_into().expect("a list of texts")
+    });
+    PARTS.iter().any(|part| test.contains(part))
+}
+
+/// The names of the tests of a binary that `just check` runs.
 pub(crate) fn list(binary: &TestBinary) -> anyhow::Result<Vec<String>> {
     let names = |flags: &[&str]| -> anyhow::Result<BTreeSet<String>> {
         let mut command = Command::new(&binary.executable);
@@ -232,10 +250,9 @@ pub(crate) fn list(binary: &TestBinary) -> anyhow::Result<Vec<String>> {
         let names = lines.lines().filter_map(|line| line.strip_suffix(": test"));
         Ok(names.map(str::to_owned).collect())
     };
-    Ok(names(&[])?
-        .difference(&names(&["--ignored"])?)
-        .cloned()
-        .collect())
+    let mut left_out = names(&["--ignored"])?;
+    left_out.retain(|test| !is_slow_test_of_the_gate(test));
+    Ok(names(&[])?.difference(&left_out).cloned().collect())
 }
 
 fn read_end(log: &Path) -> io::Result<String> {
@@ -264,7 +281,7 @@ fn classify(status: Option<ExitStatus>, timeout: Duration, output: &str) -> Test
     } else if result.starts_with("FAILED. 0 passed; 1 failed") {
         TestResult::Failed(seeds_until_found(output))
     } else if result.contains("0 passed; 0 failed") {
-        TestResult::Unusable("is ignored or does not exist".into())
+        TestResult::Unusable("does not exist".into())
     } else {
         TestResult::Crashed(format!("({status}):\n{output}"))
     }

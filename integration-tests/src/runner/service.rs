@@ -9,11 +9,10 @@ use http_body_util::{BodyExt as _, Full, StreamBody, combinators::UnsyncBoxBody}
 use tokio::time::sleep;
 use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_common::wire::Limits;
-use trandb_database::shards::BoxedShards;
 use trandb_model::spec::ADMIN;
 use trandb_server::{
     App,
-    http::{BoxError, Settings},
+    http::{BoxError, ServerShards, Settings},
 };
 
 use crate::{
@@ -32,7 +31,7 @@ pub(super) fn http_settings(setup: &Setup) -> Settings {
 /// A service as a backend. Dropping a request drops its handler, as hyper does when a client
 /// disconnects.
 #[derive(Debug)]
-pub(super) struct InProcessBackend(pub(super) App<BoxedShards>);
+pub(super) struct InProcessBackend(pub(super) App<ServerShards>);
 
 impl Backend for InProcessBackend {
     async fn open(

@@ -14,8 +14,8 @@ use std::{
 };
 
 use tokio::time::Instant;
-use trandb_database::{Shards, shards::BoxedShards};
-use trandb_server::LocalShards;
+use trandb_database::Shards;
+use trandb_server::{LocalShards, http::ServerShards};
 
 use super::{
     Run, RunEnd,
@@ -33,7 +33,7 @@ pub fn run_simulated(scenario: &Scenario) -> Run {
 
 /// Runs a scenario on the shards that `shards` returns: for stores with deliberate bugs.
 pub fn run_simulated_on<S: Shards>(scenario: &Scenario, shards: impl Fn(LocalShards) -> S) -> Run {
-    run_on_boxed(scenario, &|local| BoxedShards::new(shards(local)))
+    run_on_boxed(scenario, &|local| ServerShards::boxed(shards(local)))
 }
 
 fn run_on_boxed(scenario: &Scenario, shards: WrapShards<'_>) -> Run {

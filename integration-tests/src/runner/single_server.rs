@@ -14,14 +14,11 @@ use tokio::{
 };
 use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_database::{
-    Database,
-    shards::{BoxedShards, outcome_bytes},
-    task::with_seed,
-    transactions::TransactionContext,
+    Database, shards::outcome_bytes, task::with_seed, transactions::TransactionContext,
 };
 use trandb_engine::Layout;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
-use trandb_server::App;
+use trandb_server::{App, http::ServerShards};
 use trandb_simulation::write_journal;
 use trandb_storage::{DataDir, Fsync, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
@@ -48,14 +45,14 @@ const BUDGET_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const PRESSURE_TIME: Duration = Duration::from_secs(3);
 
 /// Wraps the shards of each process: for stores with deliberate bugs.
-pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> BoxedShards;
+pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> ServerShards;
 
 /// One process of the server. Its background tasks end with it.
 pub(super) struct Process {
-    pub(super) app: App<BoxedShards>,
+    pub(super) app: App<ServerShards>,
     /// Serves the watches of all keys. It may have feeds of its own, so that the others filter their changes.
-    observer: App<BoxedShards>,
-    pub(super) shards: FaultyShards<BoxedShards>,
+    observer: App<ServerShards>,
+    pub(super) shards: FaultyShards<ServerShards>,
     /// The innermost shards.
     pub(super) local: LocalShards,
     pub(super) memory: Arc<MemoryBudget>,
@@ -85,7 +82,7 @@ pub(super) struct SingleServer<'a> {
 #[derive(Clone, Default)]
 pub(crate) struct Port {
     /// The service and its observer. `None` while the server is down.
-    app: watch::Sender<Option<[App<BoxedShards>; 2]>>,
+    app: watch::Sender<Option<[App<ServerShards>; 2]>>,
     /// The number of requests so far. `u64::MAX` after the last one.
     requests: watch::Sender<u64>,
 }
@@ -97,7 +94,7 @@ pub(crate) async fn serve<T>(
     clients: impl AsyncFnOnce(Port) -> T,
 ) -> (T, bool) {
     let instrumentation = Instrumentation::start();
-    let mut server = SingleServer::start(scenario, &instrumentation, &BoxedShards::new);
+    let mut server = SingleServer::start(scenario, &instrumentation, &ServerShards::boxed);
     server.start_maintenance();
     let port = server.port();
     let restarting = async {
@@ -146,8 +143,8 @@ impl<'a> SingleServer<'a> {
     }
 
     /// Returns a database on the same shards without faults, with its clock advanced by `later`.
-    pub(super) fn database(&mut self, later: Duration) -> Database<BoxedShards> {
-        let shards = BoxedShards::new(without_faults(&self.process.shards));
+    pub(super) fn database(&mut self, later: Duration) -> Database<ServerShards> {
+        let shards = ServerShards::boxed(without_faults(&self.process.shards));
         Database::new(shards, self.machine.next_context(later))
     }
 
@@ -216,7 +213,7 @@ impl<'a> SingleServer<'a> {
 }
 
 impl Process {
-    fn apps(&self) -> [App<BoxedShards>; 2] {
+    fn apps(&self) -> [App<ServerShards>; 2] {
         [self.app.clone(), self.observer.clone()]
     }
 }
@@ -260,7 +257,7 @@ impl Machine<'_> {
         ));
         let mut new_app = || {
             let context = self.next_context(Duration::ZERO);
-            let database = Database::new(BoxedShards::new(shards.clone()), context);
+            let database = Database::new(ServerShards::boxed(shards.clone()), context);
             let database = database.with_identity(setup.epoch, Vec::new());
             App::with_layers(database, http_settings(setup), programs::layers(scenario))
         };

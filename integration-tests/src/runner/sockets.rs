@@ -9,8 +9,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use tokio::{net::TcpListener, sync::oneshot};
 use trandb_client::{BodyStream, Endpoint, HttpTransport, Transport as _, TransportError};
-use trandb_database::shards::BoxedShards;
-use trandb_server::connection;
+use trandb_server::{connection, http::ServerShards};
 
 use super::{Run, instrumentation::Instrumentation, run::ServiceUnderTest};
 use crate::{
@@ -35,7 +34,7 @@ pub fn run_over_sockets(scenario: &Scenario) -> Run {
         .expect("the system has threads");
     runtime.block_on(async {
         let instrumentation = Instrumentation::start();
-        let service = ServiceUnderTest::new(scenario, &instrumentation, &BoxedShards::new);
+        let service = ServiceUnderTest::new(scenario, &instrumentation, &ServerShards::boxed);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let (stop, stopped) = oneshot::channel::<()>();

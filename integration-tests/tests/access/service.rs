@@ -15,7 +15,7 @@ use trandb_local::{LocalShards, MemoryBudget};
 use trandb_security::AccessControl;
 use trandb_server::{
     App,
-    http::{Layers, Settings},
+    http::{Layers, ServerShards, Settings},
     testing::{FaultRates, Testing},
 };
 
@@ -36,7 +36,7 @@ pub(crate) async fn metrics(access: &AccessControl) -> String {
     Service::new(access).send("", "GET /metrics", "").await.1
 }
 
-pub(super) struct Service(pub(super) App<LocalShards>);
+pub(super) struct Service(pub(super) App<ServerShards>);
 
 impl Service {
     pub(super) fn new(access: &AccessControl) -> Self {
@@ -54,7 +54,7 @@ impl Service {
             testing: Some(Arc::new(Testing::new(FaultRates::default()))),
             ..Layers::default()
         };
-        let database = Database::new(shards, TransactionContext::new(1, 0));
+        let database = Database::new(ServerShards::Plain(shards), TransactionContext::new(1, 0));
         Self(App::with_layers(database, settings, layers))
     }
 

@@ -271,7 +271,10 @@ async fn count_that_is_not_of_one_moment_exits_with_5() {
     let server = LoopbackServer::start(&["--shards=1"]).await;
     let (database, key) = (server.inner.app.database(), Key::new("k").expect("legal"));
     let (shard, keys) = (database.shard_of(&key), [key]);
-    let locked = database.shards().lock_keys(shard, AttemptId(1), &[], &keys);
+    let locked = server
+        .inner
+        .shards
+        .lock_keys(shard, AttemptId(1), &[], &keys);
     locked.await.expect("free");
     let ran = run_cli(server.address, &["count", "--consistent"], Stdio::null());
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(5), ""), "{ran:?}");

@@ -16,13 +16,14 @@ use trandb_client::{
 use trandb_common::wire::Limits;
 use trandb_database::{
     hook::{Hook, Hooked},
-    shards::BoxedShards,
     shards::ShardError,
     transactions::TransactionContext,
 };
 use trandb_engine::{Command, Query, QueryReply, ReadReply, Reply, ShardId};
 use trandb_server::{
-    App, Database, LocalShards, Shards as _, http::Settings, memory::MemoryBudget,
+    App, Database, LocalShards, Shards as _,
+    http::{ServerShards, Settings},
+    memory::MemoryBudget,
 };
 
 const SHARDS: NonZeroU16 = NonZeroU16::new(3).expect("not 0");
@@ -131,7 +132,7 @@ fn add_to_all() -> TransactionOps {
 }
 
 struct Server {
-    app: App<BoxedShards>,
+    app: App<ServerShards>,
     outage: Outage,
     /// It does not retry.
     client: Client,
@@ -142,7 +143,7 @@ impl Server {
         let shards = LocalShards::new(SHARDS, 1, Arc::new(MemoryBudget::new(MEMORY_BYTES)));
         let outage = Outage::default();
         let database = Database::new(
-            BoxedShards::new(Hooked::new(shards, outage.clone())),
+            ServerShards::boxed(Hooked::new(shards, outage.clone())),
             TransactionContext::new(1, 1_000),
         );
         let settings = Settings {

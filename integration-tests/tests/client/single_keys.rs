@@ -269,7 +269,7 @@ async fn locked_key_is_retried_until_free() {
         .build()
         .expect("legal settings");
     let (database, key) = (server.app.database(), Key::new("k").expect("legal"));
-    let (shard, shards) = (database.shard_of(&key), database.shards());
+    let (shard, shards) = (database.shard_of(&key), &server.shards);
     shards
         .lock_keys(shard, AttemptId(1), &[], &[key])
         .await

@@ -96,9 +96,7 @@ async fn undecided_write_delays_no_watch() {
     let (server, client) = in_process(&["--shards=2"]);
     let execute = async |command| {
         server
-            .app
-            .database()
-            .shards()
+            .shards
             .execute(ShardId(0), &command, Instant::now())
             .await
     };

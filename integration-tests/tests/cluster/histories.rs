@@ -43,6 +43,7 @@ fn histories_of_five_nodes_are_legal() {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn histories_of_nodes_on_disk_are_legal() {
     let name = "cluster histories::histories_of_nodes_on_disk_are_legal";
     assert_legal(

@@ -42,7 +42,7 @@ async fn stopping_server_rejects_requests() {
 pub(crate) async fn locked() -> ScriptRun {
     let server = server_with_a_value().await;
     let key = Key::new("a").expect("legal");
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     let attempt = AttemptId(1);
     shards
         .lock_keys(ShardId(0), attempt, &[], &[key])
@@ -58,12 +58,7 @@ pub(crate) async fn locked() -> ScriptRun {
 /// Requests while a shard is locked.
 pub(crate) async fn occupied() -> ScriptRun {
     let server = server_with_a_value().await;
-    let _occupied = server
-        .app
-        .database()
-        .shards()
-        .hold_write_lock(ShardId(0))
-        .await;
+    let _occupied = server.shards.hold_write_lock(ShardId(0)).await;
     let begun = Instant::now();
     let run = run_requests(&server, "shard-lock-timeout", requests()).await;
     assert_eq!(begun.elapsed().as_secs(), 6 * LOCK_WAIT_MAX.as_secs());

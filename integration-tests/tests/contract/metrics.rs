@@ -94,12 +94,7 @@ async fn only_waiting_requests_are_timed() {
         .await;
     assert_eq!(fetch_samples(&server).await.get(waited), None);
 
-    let occupied = server
-        .app
-        .database()
-        .shards()
-        .hold_write_lock(ShardId(0))
-        .await;
+    let occupied = server.shards.hold_write_lock(ShardId(0)).await;
     let request = Request::put("/keys/a", "later");
     let put = server.send_request(&request);
     let release = async {

@@ -213,16 +213,6 @@ async fn description_is_complete() {
     }
 }
 
-#[tokio::test]
-async fn description_matches_snapshot() {
-    let description = description(&InProcessServer::new(FLAGS)).await;
-    let mut settings = insta::Settings::clone_current();
-    settings.set_snapshot_path("recorded");
-    settings.set_prepend_module_to_snapshot(false);
-    settings.set_omit_expression(true);
-    settings.bind(|| insta::assert_json_snapshot!("openapi", description));
-}
-
 async fn description(server: &InProcessServer) -> Value {
     let response = server.send_request(&Request::get("/openapi.json")).await;
     assert_eq!(response.header("content-type"), Some("application/json"));

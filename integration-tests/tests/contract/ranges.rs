@@ -23,7 +23,7 @@ pub(crate) async fn server_with(
 pub(crate) async fn lock(server: &InProcessServer, key: &str) {
     let (database, key) = (server.app.database(), Key::new(key).expect("legal"));
     let (shard, keys) = (database.shard_of(&key), [key]);
-    let locked = database.shards().lock_keys(shard, AttemptId(1), &[], &keys);
+    let locked = server.shards.lock_keys(shard, AttemptId(1), &[], &keys);
     locked.await.expect("free");
 }
 

@@ -127,7 +127,7 @@ async fn close_deletes_the_other_keys_if_one_leaves_meanwhile() {
         sleep(Duration::from_millis(1)).await;
         put(&server, "b", "stays").await;
         let shard = database.shard_of(&Key::new("a").expect("legal"));
-        database.shards().unlock_keys(shard, AttemptId(1)).await;
+        server.shards.unlock_keys(shard, AttemptId(1)).await;
     });
     assert_eq!((closed.status, count(&server).await), (204, json!(2)));
 }

@@ -37,7 +37,7 @@ macro_rules! runs_of {
     };
 }
 
-runs_of!(rust, Rust);
+runs_of!(rust, Rust, #[ignore = "slow: just check"]);
 runs_of!(python_asyncio, PythonAsyncio, #[ignore = "needs Python: just clients-proof"]);
 runs_of!(python_sync, PythonSync, #[ignore = "needs Python: just clients-proof"]);
 runs_of!(javascript, JavaScript, #[ignore = "needs Node.js: just clients-proof"]);

@@ -140,7 +140,7 @@ async fn half_closed_connection_receives_responses() {
     let server = LoopbackServer::start(&[]).await;
     let app = &server.inner.app;
     let key = Key::new("a").expect("legal");
-    let (shard, shards) = (app.database().shard_of(&key), app.database().shards());
+    let (shard, shards) = (app.database().shard_of(&key), &server.inner.shards);
     let locked = shards.lock_keys(shard, ATTEMPT, &[], &[key]).await;
     locked.expect("free");
     let mut connection = Connection::open(server.address).await;

@@ -44,7 +44,7 @@ async fn server_with_value() -> InProcessServer {
 async fn locked_shard_is_awaited_one_second() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
-    let occupied = server.app.database().shards().hold_write_lock(shard).await;
+    let occupied = server.shards.hold_write_lock(shard).await;
     let mut requests = requests();
     requests.push(Request::get("/keys"));
     for request in requests {
@@ -63,7 +63,7 @@ async fn locked_shard_is_awaited_one_second() {
 #[tokio::test(start_paused = true)]
 async fn locked_key_is_awaited_one_second() {
     let server = server_with_value().await;
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     let shard = shard_of(&server, "a");
     shards
         .lock_keys(shard, ATTEMPT, &[], &[key("a")])
@@ -86,7 +86,7 @@ async fn locked_key_is_awaited_one_second() {
 async fn shared_lock_allows_reads_only() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     shards
         .lock_keys(shard, ATTEMPT, &[key("a")], &[])
         .await
@@ -109,7 +109,7 @@ async fn waiters_continue_when_shard_unlocks() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
     for request in requests() {
-        let occupied = server.app.database().shards().hold_write_lock(shard).await;
+        let occupied = server.shards.hold_write_lock(shard).await;
         let begun = Instant::now();
         let release = async {
             sleep(Duration::from_millis(999)).await;
@@ -130,7 +130,7 @@ async fn waiters_continue_when_shard_unlocks() {
 async fn waiters_continue_when_key_unlocks() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     for request in requests() {
         shards
             .lock_keys(shard, ATTEMPT, &[], &[key("a")])
@@ -156,7 +156,7 @@ async fn waiters_continue_when_key_unlocks() {
 async fn lock_timeout_spans_several_holders() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     shards
         .lock_keys(shard, AttemptId(0), &[], &[key("a")])
         .await
@@ -185,7 +185,7 @@ async fn lock_timeout_spans_several_holders() {
 #[tokio::test(start_paused = true)]
 async fn unrelated_locks_do_not_block() {
     let server = server_with_value().await;
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     let shard = shard_of(&server, "a");
     let numbers = || (0..1000).map(|number| number.to_string());
     let same = numbers()
@@ -223,7 +223,7 @@ async fn unrelated_locks_do_not_block() {
 async fn cancelled_waiting_write_has_no_effect() {
     let server = server_with_value().await;
     let shard = shard_of(&server, "a");
-    let shards = server.app.database().shards();
+    let shards = &server.shards;
     shards
         .lock_keys(shard, ATTEMPT, &[], &[key("a")])
         .await

@@ -15,12 +15,7 @@ async fn readers_of_a_shard_run_concurrently() {
         .send_request(&Request::put("/keys/a", "value"))
         .await
         .assert_status(200);
-    let _reading = server
-        .app
-        .database()
-        .shards()
-        .hold_read_lock(ShardId(0))
-        .await;
+    let _reading = server.shards.hold_read_lock(ShardId(0)).await;
     let begun = Instant::now();
     for request in [
         Request::get("/keys/a"),
@@ -42,7 +37,7 @@ async fn readers_of_a_shard_run_concurrently() {
 async fn shards_run_concurrently() {
     let server = InProcessServer::new(&["--shards", "16"]);
     let database = server.app.database();
-    let _occupied = database.shards().hold_write_lock(ShardId(0)).await;
+    let _occupied = server.shards.hold_write_lock(ShardId(0)).await;
     let begun = Instant::now();
     let mut reached = std::collections::BTreeSet::new();
     for number in 0..1000 {

@@ -69,6 +69,7 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
 ];
 
 #[test]
+#[ignore = "slow: just check"]
 fn random_programs() {
     let seeds = Seeds::from_env(SEEDS);
     let draw = |seed| on_single_server(scenario(seed));
@@ -81,6 +82,7 @@ fn random_programs() {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn races() {
     let (seeds, draw) = (Seeds::from_env(SEEDS), race_on_single_server);
     let counts = search("programs::races", &seeds, draw, run_simulated);
@@ -413,6 +415,7 @@ fn a_shard_left_out_of_a_read_causes_a_phantom() {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn an_ignored_condition_is_found() {
     let bug = Bug::Predicates(|predicates| predicates.conditions.clear());
     assert_found(bug, "a transaction commits despite Check");

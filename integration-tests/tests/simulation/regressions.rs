@@ -27,7 +27,10 @@ use trandb_integration_tests::{
     workloads::{self, Call, ClientPlan, Content, Delivery, NetworkFault, Schedule, Step},
 };
 use trandb_local::{LocalShards, MemoryBudget, persistence};
-use trandb_server::{App, http::Settings};
+use trandb_server::{
+    App,
+    http::{ServerShards, Settings},
+};
 use trandb_simulation::write_journal;
 use trandb_storage::{DataDir, JournalDriver, JournalOptions, disk::SimulatedDisk};
 
@@ -94,7 +97,7 @@ async fn end_of_a_snapshot_is_durable_before_its_response() {
         body_timeout: Duration::from_secs(1),
     };
     let app = App::new(
-        Database::new(shards, TransactionContext::new(1, 0)),
+        Database::new(ServerShards::boxed(shards), TransactionContext::new(1, 0)),
         settings,
     );
     let send = |request: http::request::Builder| {

@@ -24,6 +24,7 @@ const ROUNDS_MAX: usize = 20;
 macro_rules! workloads {
     ($($test:ident: $name:literal,)*) => {
         $(#[test]
+        #[ignore = "slow: just check"]
         fn $test() {
             run_workload(concat!("seeds::", stringify!($test)), $name);
         })*

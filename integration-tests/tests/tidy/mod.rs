@@ -242,11 +242,13 @@ fn only_the_server_defines_routes() {
 fn server_crate_is_thin() {
     let lines: usize = sources()
         .iter()
-        .filter(|path| relative(path).starts_with("server/src/"))
+        .filter(|path| {
+            relative(path).starts_with("server/src/") && !relative(path).contains("/openapi")
+        })
         .map(|path| {
             read(path)
                 .lines()
-                .take_while(|line| *line != "#[cfg(test)]")
+                .take_while(|line| *line != "mod tests {")
                 .count()
         })
         .sum();
@@ -254,6 +256,27 @@ fn server_crate_is_thin() {
         (1_000..=SERVER_LINES_MAX).contains(&lines),
         "trandb-server has {lines} lines without tests: move what is no route or handler into a crate below it"
     );
+}
+
+/// `shipped` inherits the levels that `release` gives to single crates.
+#[test]
+fn shipped_programs_are_fully_optimized() {
+    let manifest: toml::Table = read(&root().join("Cargo.toml")).parse().expect("TOML");
+    let [release, shipped] =
+        ["release", "shipped"].map(|name| &manifest["profile"][name]["package"]);
+    let mut lowered: Vec<String> = release
+        .as_table()
+        .expect("a table")
+        .keys()
+        .cloned()
+        .collect();
+    lowered.retain(|name| {
+        shipped
+            .get(name)
+            .and_then(|it| it["opt-level"].as_integer())
+            != Some(3)
+    });
+    assert_no_violations(&lowered, "give it level 3 in [profile.shipped.package]");
 }
 
 /// No crate may turn the feature `shuttle` on for the others.

@@ -57,10 +57,17 @@ fn every_file_of_tests_is_in_an_executable() {
 #[test]
 fn libraries_and_programs_with_unit_tests_run_them() {
     let (mut violations, mut checked) = (Vec::new(), 0);
-    for package in members() {
+    let packages = members();
+    let real_path = |target: &Target| target.src_path.canonicalize().expect("a file");
+    let tested: Vec<PathBuf> = packages
+        .iter()
+        .flat_map(test_targets)
+        .map(real_path)
+        .collect();
+    for package in &packages {
         let targets = package.targets.iter();
-        for target in targets.filter(|target| (target.is_lib() || target.is_bin()) && !target.test)
-        {
+        let targets = targets.filter(|target| (target.is_lib() || target.is_bin()) && !target.test);
+        for target in targets.filter(|target| !tested.contains(&real_path(target))) {
             checked += 1;
             let files = files_of_module(target.src_path.as_std_path());
             violations.extend(

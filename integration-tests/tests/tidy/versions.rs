@@ -27,10 +27,7 @@ const COPIES: &[(&str, &str)] = &[
     ),
     ("docker/helm/trandb/Chart.yaml", "appVersion: {}"),
     ("docker/helm/trandb/Chart.yaml", "version: {}"),
-    (
-        "integration-tests/tests/contract/recorded/openapi.snap",
-        r#""version": "{}""#,
-    ),
+    ("server/src/http/openapi.json", r#""version": "{}""#),
     ("package.json", r#""version": "{}","#),
 ];
 

@@ -20,11 +20,13 @@ fn store(address: SocketAddr) -> Trandb {
 }
 
 #[tokio::test]
+#[ignore = "slow: just check"]
 async fn a_cluster_passes_despite_a_crash() {
     assert_passes_despite_a_crash("--shards=4").await;
 }
 
 #[tokio::test]
+#[ignore = "slow: just check"]
 async fn one_shard_passes_despite_a_crash() {
     assert_passes_despite_a_crash("--shards=1").await;
 }

@@ -20,7 +20,6 @@ pub mod json;
 mod key_path;
 pub mod list_query;
 pub mod moment;
-pub mod openapi;
 pub mod query;
 pub mod rejection;
 pub mod reports;

@@ -338,7 +338,9 @@ fn spin_try<G>(mut attempt: impl FnMut() -> Option<G>) -> Option<G> {
 }
 
 impl Shards for LocalShards {
-    const HAS_TRY_OPS: bool = true;
+    fn has_try_ops(&self) -> bool {
+        true
+    }
 
     fn count(&self) -> NonZeroU16 {
         self.layout.count()

@@ -37,7 +37,7 @@ fn report_for_peer<S: Shards>(inner: &Inner<S>, span_ms: u64) -> TrafficReport {
     report
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/activity", tag = "operation", operation_id = "activity",
     summary = "Recent traffic of this node or of its cluster, and recent events",
     params(
@@ -45,7 +45,7 @@ fn report_for_peer<S: Shards>(inner: &Inner<S>, span_ms: u64) -> TrafficReport {
         ("cluster" = Option<bool>, Query, description = "Add the traffic of the other members that respond"),
     ),
     responses((status = 200, description = "The samples and events since the start", body = Activity)),
-)]
+))]
 pub(super) async fn show<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     uri: Uri,

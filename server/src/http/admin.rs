@@ -24,7 +24,7 @@ use trandb_http::{headers, query, rejection::Rejection};
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/remove", tag = "operation", operation_id = "remove_member",
     summary = "Remove a member from the cluster",
     description = "Its replicas move to other members, then its process ends. The response comes when the \
@@ -33,7 +33,7 @@ use super::Inner;
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("member" = String, Query, description = "Name of the member")),
     responses((status = 202, description = "The removal is decided")),
-)]
+))]
 pub(super) async fn remove<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,
@@ -46,7 +46,7 @@ pub(super) async fn remove<S: Shards>(
     Ok(StatusCode::ACCEPTED)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/transfer", tag = "operation", operation_id = "transfer",
     summary = "Transfer the leadership of a group",
     description = "The response comes when the member leads. Automatic rebalancing may move the leadership \
@@ -59,7 +59,7 @@ pub(super) async fn remove<S: Shards>(
             shard; without it, the group that keeps the cluster map"),
     ),
     responses((status = 200, description = "The member leads the group")),
-)]
+))]
 pub(super) async fn transfer<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,
@@ -77,7 +77,7 @@ pub(super) async fn transfer<S: Shards>(
     Ok(StatusCode::OK)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/replicas", tag = "operation", operation_id = "set_replicas",
     summary = "Change the number of replicas of each shard",
     description = "The response comes when the change is decided; `/cluster` shows the progress. A shard has at most \
@@ -86,7 +86,7 @@ pub(super) async fn transfer<S: Shards>(
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("count" = u8, Query, minimum = 1, maximum = 9, description = "The new number")),
     responses((status = 202, description = "The change is decided")),
-)]
+))]
 pub(super) async fn set_replicas<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,
@@ -100,7 +100,7 @@ pub(super) async fn set_replicas<S: Shards>(
     Ok(StatusCode::ACCEPTED)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/leader-zone", tag = "operation", operation_id = "set_leader_zone",
     summary = "Choose the zone whose members should lead",
     description = "The response comes when the change is decided; the leaders move within seconds. Other members lead \
@@ -109,7 +109,7 @@ pub(super) async fn set_replicas<S: Shards>(
         type is required because browsers send it to another site only after a CORS preflight"),
     params(("zone" = String, Query, description = "The `--zone` of a member. An empty text ends the preference")),
     responses((status = 202, description = "The change is decided")),
-)]
+))]
 pub(super) async fn set_leader_zone<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,
@@ -123,7 +123,7 @@ pub(super) async fn set_leader_zone<S: Shards>(
     Ok(StatusCode::ACCEPTED)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/reshard", tag = "operation", operation_id = "reshard",
     summary = "Double the shards, once or several times",
     description = "The response comes when the change is decided; `/cluster` shows the progress. It is refused with \
@@ -134,7 +134,7 @@ pub(super) async fn set_leader_zone<S: Shards>(
         ("partitions" = Option<String>, Query, description = "Patterns such as `tenant/*/`, separated by commas. Only the \
             first doubling of a single shard can choose them. Without any, the cluster keeps its own")),
     responses((status = 202, description = "The change is decided")),
-)]
+))]
 pub(super) async fn reshard<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,
@@ -173,7 +173,7 @@ fn parse_count<T: FromStr + Ord + Display + Copy>(
     count.filter(|count| *count <= max).ok_or_else(invalid)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/cluster/recover", tag = "operation", operation_id = "recover",
     summary = "Recover groups that lost their majority",
     description = "Each group without a majority continues from its most complete reachable replica, in a \
@@ -188,7 +188,7 @@ fn parse_count<T: FromStr + Ord + Display + Copy>(
         ("allow_empty" = Option<Vec<u16>>, Query, maximum = 65535, description = "Number of a shard that may \
         start empty, if no replica of it is left. Repeat it for each")),
     responses((status = 200, description = "The recovered groups, empty if none needed recovery", body = Vec<RecoveredGroup>)),
-)]
+))]
 pub(super) async fn recover<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,

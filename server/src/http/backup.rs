@@ -17,7 +17,7 @@ use trandb_http::{query, rejection::Rejection};
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/backup", tag = "operation", operation_id = "backup",
     summary = "Take a backup",
     description = "All keys and values at one moment, compressed and with checksums, for `trandb restore`. \
@@ -25,7 +25,7 @@ use super::Inner;
         connection, and `trandb backup verify` refuses the incomplete file.",
     responses((status = 200, description = "The backup", content_type = "application/octet-stream",
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn backup<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     uri: Uri,

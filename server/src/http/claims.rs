@@ -14,13 +14,13 @@ use trandb_security::{Principal, Right};
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/claims", tag = "transactions", operation_id = "list_claims",
     summary = "List the claims of mirrors and restores",
     description = "A token without `admin` sees only the claims whose whole prefix it may read.",
     responses((status = 200, description = "The claims", body = ClaimList,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

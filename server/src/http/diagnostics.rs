@@ -19,11 +19,11 @@ impl<S> App<S> {
     }
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/diagnostics", tag = "operation", operation_id = "diagnostics",
     summary = "Clock, settings, transactions in doubt and recent log lines of this node",
     responses((status = 200, description = "No keys, values or secrets", body = Diagnostics)),
-)]
+))]
 pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> Json<Diagnostics> {
     let shards = inner.database.shard_stats().await;
     let in_doubt = shards.iter().flat_map(|(shard, stats)| {

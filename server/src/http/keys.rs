@@ -139,7 +139,7 @@ fn parse_target(
     })
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/keys/{key}", tag = "keys", operation_id = "get",
     summary = "Read a value",
     params(
@@ -166,7 +166,7 @@ fn parse_target(
                 ("Cache-Control" = String, description = "`no-store`"),
             )),
     ),
-)]
+))]
 async fn get<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
@@ -274,7 +274,7 @@ fn value_response<S: Shards>(
     Ok(response)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     put, path = "/keys/{key}", tag = "keys", operation_id = "put",
     summary = "Write a value",
     description = "With a UUID as Idempotency-Key the request may be repeated and takes effect once. Its \
@@ -302,7 +302,7 @@ fn value_response<S: Shards>(
                 ("Cache-Control" = String, description = "`no-store`"),
             )),
     ),
-)]
+))]
 async fn put<S: Shards, B: RequestBody>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
@@ -327,7 +327,7 @@ async fn put<S: Shards, B: RequestBody>(
     .await
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/keys/{key}", tag = "keys", operation_id = "delete",
     summary = "Delete a value",
     description = "With a UUID as Idempotency-Key the request may be repeated and takes effect once. Its \
@@ -342,7 +342,7 @@ async fn put<S: Shards, B: RequestBody>(
     responses(
         (status = 204, description = "The key has no value now, whether it had one before or not"),
     ),
-)]
+))]
 async fn delete<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,

@@ -5,10 +5,7 @@ use std::sync::Arc;
 use axum::{Extension, extract::State, response::Response};
 use http::request;
 use serde::Serialize;
-use trandb_common::{
-    SnapshotId,
-    wire::keys::{KeyCount, KeyPage},
-};
+use trandb_common::{SnapshotId, wire::keys::KeyCount};
 use trandb_database::{self as database, Shards};
 use trandb_engine::ListQuery;
 use trandb_http::{
@@ -24,41 +21,12 @@ use trandb_http::{
     staleness::Staleness,
 };
 use trandb_security::{Principal, forbidden};
-use utoipa::IntoParams;
 
 use super::Inner;
+#[cfg(test)]
+use super::openapi_types::RangeParameters;
 
-#[derive(IntoParams)]
-#[into_params(parameter_in = Query)]
-#[expect(dead_code, reason = "it only describes the interface")]
-pub(super) struct RangeParameters {
-    /// Only keys with this prefix, up to 1,024 bytes
-    #[param(max_length = 1024)]
-    prefix: Option<String>,
-    /// Only this key and greater ones
-    #[param(
-        min_length = 1,
-        max_length = 1024,
-        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
-    )]
-    start: Option<String>,
-    /// Only keys less than this one
-    #[param(
-        min_length = 1,
-        max_length = 1024,
-        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
-    )]
-    end: Option<String>,
-    /// Only keys that follow this one: `next` of the previous response
-    #[param(
-        min_length = 1,
-        max_length = 1024,
-        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
-    )]
-    after: Option<String>,
-}
-
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/keys", tag = "keys", operation_id = "list",
     summary = "List keys",
     description = "Keys in byte order, with version, size and time to live. Listing is not transactional: a key \
@@ -75,9 +43,9 @@ pub(super) struct RangeParameters {
         ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
         ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
-    responses((status = 200, description = "A page", body = KeyPage,
+    responses((status = 200, description = "A page", body = trandb_common::wire::keys::KeyPage,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -111,7 +79,7 @@ pub(super) async fn list<S: Shards>(
     Ok(staleness.mark(json_response(permit, &page)?))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/count", tag = "keys", operation_id = "count",
     summary = "Count keys",
     description = "A key that is created or deleted meanwhile may be counted or not.",
@@ -122,7 +90,7 @@ pub(super) async fn list<S: Shards>(
     ),
     responses((status = 200, description = "The number", body = KeyCount,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn count<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

@@ -10,8 +10,8 @@ use trandb_common::{
     limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
     predicate::{Predicates, RangeRead},
     wire::{
-        keys::{DeletedKeys, KeyValue, KeyValues},
-        ranges::{RangePage, VersionedRange},
+        keys::{DeletedKeys, KeyValues},
+        ranges::RangePage,
     },
 };
 use trandb_database::{
@@ -32,15 +32,12 @@ use trandb_http::{
     staleness::Staleness,
 };
 use trandb_security::{Principal, Right};
-use utoipa::ToSchema;
 
-use super::{
-    Inner,
-    listing::{RangeParameters, default_prefix},
-    transactions::refusal,
-};
+#[cfg(test)]
+use super::openapi_types::{RangeParameters, ValuesSchema};
+use super::{Inner, listing::default_prefix, transactions::refusal};
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/values", tag = "keys", operation_id = "get_many",
     summary = "Read several keys or a range at one moment",
     description = "Takes either keys or a range. The page of a range has `range`, which a transaction takes as a \
@@ -55,7 +52,7 @@ use super::{
     responses((status = 200, description = "The values", body = ValuesSchema,
         headers(("Cache-Control" = String, description = "`no-store`"))),
         (status = 414, description = "The list of keys is too long. The response has no body")),
-)]
+))]
 pub(super) async fn get<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -132,20 +129,6 @@ enum Values {
     Range(RangePage),
 }
 
-/// The response of `GET /values`.
-#[derive(ToSchema)]
-#[schema(as = KeyValues)]
-#[expect(dead_code, reason = "it only describes the interface")]
-struct ValuesSchema {
-    /// The keys in the order of the request or of the range. In a range, a key that expires also has `ttl`.
-    values: Vec<KeyValue>,
-    /// For a range: the last key of this page if there may be more. Pass it as `after` to get the next page.
-    next: Option<String>,
-    /// For a range: the keys that the page covers, and their version.
-    #[schema(nullable = false)]
-    range: Option<VersionedRange>,
-}
-
 /// Parses the query of `GET /values` into a transaction that only reads, and its snapshot.
 fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<SnapshotId>), Rejection> {
     let names = [
@@ -190,7 +173,7 @@ fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<Snapsho
     ))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/keys", tag = "keys", operation_id = "delete_many",
     summary = "Delete the keys of a prefix or a range",
     description = "Lists the first `limit` keys, and deletes those in one transaction. Repeat it until `remaining` is 0.",
@@ -202,7 +185,7 @@ fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<Snapsho
     ),
     responses((status = 200, description = "The result of this step", body = DeletedKeys,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn delete<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

@@ -10,14 +10,14 @@ use trandb_telemetry::gauges::Gauges;
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/metrics", tag = "operation", operation_id = "metrics",
     summary = "Metrics for Prometheus",
     responses(
         (status = 200, description = "Prometheus text format",
             content_type = "text/plain", body = String),
     ),
-)]
+))]
 pub(super) async fn show<S: Shards>(State(inner): State<Arc<Inner<S>>>) -> impl IntoResponse {
     let mut registry = Registry::with_prefix("trandb");
     inner.metrics.register(&mut registry);

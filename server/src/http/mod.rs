@@ -20,6 +20,10 @@ mod layers;
 mod listing;
 mod many_keys;
 mod metrics;
+#[cfg(test)]
+mod openapi;
+#[cfg(test)]
+mod openapi_types;
 mod ops;
 mod page;
 mod readiness;
@@ -48,7 +52,7 @@ use axum::{Extension, extract::State};
 use http::{Method, Request, Response, header::CONTENT_LENGTH, request};
 use serde::de::DeserializeOwned;
 use trandb_common::{ErrorCode, Key, Mutation, Problem, TransactionId, wire::Limits};
-use trandb_database::{Database, Shards, ValueWithTtl};
+use trandb_database::{Database, Shards, ValueWithTtl, shards::MaybeBoxed};
 use trandb_engine::Reply;
 use trandb_http::{
     Arrival, HandlerFuture, Service,
@@ -62,6 +66,7 @@ use trandb_http::{
     upload::{self, IncomingBody, ReceivedValue},
 };
 pub use trandb_http::{BoxError, Phase, RequestBody, ResponseBody, ResponseFuture};
+use trandb_local::LocalShards;
 use trandb_security::{AccessControl, Principal, Tarpit};
 use trandb_telemetry::{
     activity::ActivityRecorder,
@@ -75,6 +80,9 @@ pub use self::layers::Layers;
 /// Another name of [`ResponseBody`].
 #[deprecated = "use `ResponseBody`"]
 pub type Body = ResponseBody;
+
+/// The shards of a single server or of a cluster. One type for both lets the routes be compiled once.
+pub type ServerShards = MaybeBoxed<LocalShards>;
 
 /// Settings of the service.
 #[derive(Debug, Clone)]

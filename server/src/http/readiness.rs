@@ -18,7 +18,7 @@ use trandb_storage::DiskState;
 
 use super::{Inner, draining, evicted};
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/readyz", tag = "operation", operation_id = "readyz",
     summary = "Readiness check",
     description = "The body is `ok`. It begins with `degraded` while a full disk or a full budget refuses writes, \
@@ -30,7 +30,7 @@ use super::{Inner, draining, evicted};
     responses(
         (status = 200, description = "Success", content_type = "text/plain", body = String),
     ),
-)]
+))]
 pub(super) async fn readyz<S: Shards>(State(inner): State<Arc<Inner<S>>>, uri: Uri) -> Response {
     let has = |wanted| {
         let mut parameters = uri.query().unwrap_or_default().split('&');

@@ -17,13 +17,13 @@ use trandb_security::forbidden;
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/testing/reset", tag = "operation", operation_id = "reset",
     summary = "Remove all keys between two tests",
     description = "Only a server that was started with `--testing` allows it. It is not atomic.",
     params(("reload" = Option<bool>, Query, description = "Then writes the keys of `--load` again")),
     responses((status = 204, description = "The keys are removed")),
-)]
+))]
 pub(super) async fn reset<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     headers: HeaderMap,

@@ -3,7 +3,7 @@
 //!
 //! A new route is a handler with a `utoipa::path` attribute and a row here: path, method, handler
 //! and the error codes of its responses. A row without one of these does not compile, and a handler
-//! without a row is dead code.
+//! without a row is dead code. Only a test compiles the attributes: it records `openapi.json`.
 
 use std::{
     future::ready,
@@ -19,13 +19,12 @@ use axum::{
 use http::{Method, Uri, header::CONTENT_TYPE, request};
 use trandb_common::ErrorCode;
 use trandb_database::Shards;
-use trandb_http::{Phase, key_segment, openapi, rejection::Rejection};
+use trandb_http::{Phase, key_segment, rejection::Rejection};
 use trandb_security::Audience;
-use utoipa::OpenApi;
 
 use super::{
-    Inner, activity, admin, backup, claims, diagnostics, keys, listing, many_keys, metrics, ops,
-    page, readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
+    Inner, activity, admin, backup, claims, diagnostics, listing, many_keys, metrics, ops, page,
+    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -42,15 +41,17 @@ macro_rules! routes {
         })+ }
     ) => {
         /// The operations of all routes, as their handlers describe them.
-        #[derive(OpenApi)]
+        #[cfg(test)]
+        #[derive(utoipa::OpenApi)]
         #[openapi(paths(
-            $($($direct_module::$direct_handler,)+)+
+            $($(super::$direct_module::$direct_handler,)+)+
             $($($routed_module::$routed_handler,)+)+
             $($health_module::$health_handler,)+
         ))]
-        struct Operations;
+        pub(super) struct Operations;
 
         /// The error codes of each path and method.
+        #[cfg(test)]
         const ERRORS: &[(&str, &str, &[ErrorCode])] = &[
             $($(($direct, stringify!($direct_method), &[$(ErrorCode::$direct_code),+]),)+)+
             $($(($routed, stringify!($routed_method), &[$(ErrorCode::$routed_code),+]),)+)+
@@ -283,14 +284,15 @@ fn add_route<S: Clone + Send + Sync + 'static>(
     router.route(template, handlers)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/openapi.json", tag = "operation", operation_id = "openapi",
     summary = "This description",
     responses((status = 200, description = "OpenAPI 3.1", body = Object)),
-)]
+))]
 async fn describe() -> impl IntoResponse {
     static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
-        openapi::document(Operations::openapi(), error_codes, audience).to_string()
+        let document = serde_json::from_str::<serde_json::Value>(include_str!("openapi.json"));
+        document.expect("a test compares the file").to_string()
     });
     ([(CONTENT_TYPE, "application/json")], DOCUMENT.as_str())
 }
@@ -371,7 +373,8 @@ pub(super) fn waits_for_turn(template: &str) -> bool {
 }
 
 /// Returns the error codes of an operation.
-fn error_codes(path: &str, method: &str) -> &'static [ErrorCode] {
+#[cfg(test)]
+pub(super) fn error_codes(path: &str, method: &str) -> &'static [ErrorCode] {
     let row = ERRORS.iter().find(|row| (row.0, row.1) == (path, method));
     row.map_or(&[], |(_, _, codes)| codes)
 }

@@ -10,7 +10,7 @@ use http::{Response, StatusCode, request};
 use trandb_common::{
     ErrorCode, SessionId,
     limits::{LIST_LIMIT_MAX, SESSION_TTL_DEFAULT, SESSION_TTL_MAX},
-    wire::sessions::{LiveSession, SessionPage, SessionRequest},
+    wire::sessions::{LiveSession, SessionRequest},
 };
 use trandb_database::{Error, Shards};
 use trandb_http::{
@@ -24,14 +24,14 @@ use trandb_security::Principal;
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/sessions", tag = "sessions", operation_id = "list_sessions",
     summary = "List the sessions",
     description = "It needs an admin token. A page has up to 1,000 sessions.",
     params(("after" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "`next` of the previous response")),
-    responses((status = 200, description = "A page", body = SessionPage,
+    responses((status = 200, description = "A page", body = trandb_common::wire::sessions::SessionPage,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -46,14 +46,14 @@ pub(super) async fn list<S: Shards>(
     encode_read_response(inner.in_flight.empty_permit(), Format::Json, 0, || page)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/sessions", tag = "sessions", operation_id = "open_session",
     summary = "Open a session",
     description = "One transaction deletes all keys that were written under the session when it ends.",
     request_body(content = SessionRequest, content_type = "application/json"),
     responses((status = 200, description = "The session is alive", body = LiveSession,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn open<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -73,13 +73,13 @@ pub(super) async fn open<S: Shards>(
     ))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/sessions/{id}/renew", tag = "sessions", operation_id = "renew_session",
     summary = "Begin the time to live of a session again",
     params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the session")),
     responses((status = 200, description = "The session is alive", body = LiveSession,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn renew<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -98,12 +98,12 @@ pub(super) async fn renew<S: Shards>(
     ))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/sessions/{id}", tag = "sessions", operation_id = "close_session",
     summary = "End a session and delete its keys",
     params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the session")),
     responses((status = 204, description = "The session has ended, now or earlier, and its keys are deleted")),
-)]
+))]
 pub(super) async fn close<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

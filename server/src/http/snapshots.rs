@@ -9,7 +9,7 @@ use axum::{
 use http::{Response, StatusCode, request};
 use trandb_common::{
     limits::{SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX},
-    wire::snapshots::{OpenedSnapshot, SnapshotList, SnapshotRequest},
+    wire::snapshots::{OpenedSnapshot, SnapshotRequest},
 };
 use trandb_database::{Error, Shards, watch::cursor_text};
 use trandb_engine::ViewError;
@@ -24,13 +24,13 @@ use trandb_security::{Principal, Right};
 
 use super::Inner;
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/snapshots", tag = "snapshots", operation_id = "list_snapshots",
     summary = "List the open snapshots",
     description = "It needs an admin token.",
-    responses((status = 200, description = "All open snapshots", body = SnapshotList,
+    responses((status = 200, description = "All open snapshots", body = trandb_common::wire::snapshots::SnapshotList,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn list<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -43,14 +43,14 @@ pub(super) async fn list<S: Shards>(
     encode_read_response(inner.in_flight.empty_permit(), Format::Json, 0, || list)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/snapshots", tag = "snapshots", operation_id = "open_snapshot",
     summary = "Open a snapshot",
     description = "Reads with the parameter `snapshot` see one moment within this request, at any node.",
     request_body(content = SnapshotRequest, content_type = "application/json"),
     responses((status = 200, description = "The snapshot is open", body = OpenedSnapshot,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn open<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -70,12 +70,12 @@ pub(super) async fn open<S: Shards>(
     Ok(encode_response(&inner.in_flight, Format::Json, &opened))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/snapshots/{id}", tag = "snapshots", operation_id = "end_snapshot",
     summary = "End a snapshot",
     params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the snapshot")),
     responses((status = 204, description = "The snapshot has ended, now or earlier")),
-)]
+))]
 pub(super) async fn end<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

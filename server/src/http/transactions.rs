@@ -7,10 +7,12 @@ use axum::{
     extract::{Request, State},
 };
 use http::{Response, request};
+#[cfg(test)]
+use trandb_common::wire::transaction::{TransactionRequest, TransactionResponse};
 use trandb_common::{
     ErrorCode, Problem, Reason, TransactionId,
     claim::{Claim, ClaimAction},
-    wire::transaction::{Decision, Status, TransactionRequest, TransactionResponse},
+    wire::transaction::{Decision, Status},
 };
 use trandb_database::{
     Shards,
@@ -47,7 +49,7 @@ pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection
     Ok(id)
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/transactions", tag = "transactions", operation_id = "commit",
     summary = "Change several keys atomically",
     description = "Reads and checks of keys and ranges see the state at the commit, before its writes. \
@@ -61,7 +63,7 @@ pub(super) fn parse_id(head: &request::Parts) -> Result<TransactionId, Rejection
             content((TransactionResponse = "application/json"), (TransactionResponse = "application/cbor")),
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
-)]
+))]
 pub(super) async fn commit<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -194,7 +196,7 @@ fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
     problem.into()
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/transactions/{id}", tag = "transactions", operation_id = "transaction_status",
     summary = "Outcome of a transaction",
     params(("id" = String, Path, format = "uuid", description = "Id of the transaction")),
@@ -202,7 +204,7 @@ fn body_too_large(limit: u64, actual: Option<u64>) -> Rejection {
         (status = 200, description = "The outcome, as far as it is known", body = Status,
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
-)]
+))]
 pub(super) async fn status<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     head: request::Parts,
@@ -225,7 +227,7 @@ pub(super) async fn status<S: Shards>(
     ))
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/transactions/{id}/abort", tag = "transactions",
     operation_id = "abort_transaction",
     summary = "Abort a transaction",
@@ -236,7 +238,7 @@ pub(super) async fn status<S: Shards>(
         (status = 200, description = "committed or not_committed", body = Status,
             headers(("Cache-Control" = String, description = "`no-store`"))),
     ),
-)]
+))]
 pub(super) async fn abort<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     head: request::Parts,

@@ -13,8 +13,9 @@ use trandb_http::{
     ResponseBody, headers, key_action, rejection::Rejection, single_write::WriteOptions,
 };
 use trandb_security::{Principal, Right};
-use utoipa::{IntoParams, IntoResponses};
 
+#[cfg(test)]
+use super::openapi_types::{Conditions, KeyParameters, NewValue};
 use super::{
     Inner,
     keys::{self, Target},
@@ -68,42 +69,7 @@ async fn write<S: Shards>(
     keys::write(inner, upload.permit, options, preconditions, mutation).await
 }
 
-#[derive(IntoParams)]
-#[into_params(parameter_in = Path)]
-#[expect(dead_code, reason = "it only describes the interface")]
-struct KeyParameters {
-    /// 1 to 1,024 bytes of UTF-8, percent-encoded; not `.`, not `..`
-    #[param(
-        min_length = 1,
-        max_length = 1024,
-        pattern = r"^([^.]|\.[^.]|\.\.[\s\S])"
-    )]
-    key: String,
-}
-
-#[derive(IntoParams)]
-#[into_params(parameter_in = Header)]
-#[expect(dead_code, reason = "it only describes the interface")]
-struct Conditions {
-    /// Writes only if the key has one of these versions
-    #[param(rename = "If-Match")]
-    if_match: Option<String>,
-    /// `*`: writes only if the key has no value
-    #[param(rename = "If-None-Match")]
-    if_none_match: Option<String>,
-}
-
-/// The new value
-#[derive(IntoResponses)]
-#[response(status = 200, content_type = "application/octet-stream", headers(
-    ("ETag" = String, description = "The value's version"),
-    ("Cache-Control" = String, description = "`no-store`"),
-    ("X-Content-Type-Options" = String, description = "`nosniff`"),
-))]
-#[expect(dead_code, reason = "it only describes the interface")]
-struct NewValue(Vec<u8>);
-
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/keys/{key}/add", tag = "keys", operation_id = "add",
     summary = "Add to a decimal integer",
     description = "An empty body adds 1. A key without a value counts as 0. With a UUID as Idempotency-Key the \
@@ -113,7 +79,7 @@ struct NewValue(Vec<u8>);
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
         ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue),
-)]
+))]
 pub(super) async fn add<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -130,7 +96,7 @@ pub(super) async fn add<S: Shards>(
     write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/keys/{key}/append", tag = "keys", operation_id = "append",
     summary = "Append bytes to a value",
     description = "A key without a value counts as empty.",
@@ -140,7 +106,7 @@ pub(super) async fn add<S: Shards>(
         ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue, (status = 204, description = "An earlier request with this Idempotency-Key has appended the bytes",
         headers(("ETag" = String, description = "The version of that write"), ("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn append<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -153,7 +119,7 @@ pub(super) async fn append<S: Shards>(
     write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/keys/{key}/max", tag = "keys", operation_id = "max",
     summary = "Keep the greater of two decimal integers",
     description = "A key without a value gets the integer of the body.",
@@ -162,7 +128,7 @@ pub(super) async fn append<S: Shards>(
         ("TTL" = Option<u64>, Header, description = "The seconds until the key expires, unless it has an expiry"),
         ("Trandb-Session" = Option<String>, Header, pattern = "^[0-9a-f]{32}$", description = "The session whose end deletes the key")),
     responses(NewValue),
-)]
+))]
 pub(super) async fn max<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -175,14 +141,14 @@ pub(super) async fn max<S: Shards>(
     write(&inner, &principal, Right::Update, request, to_mutation).await
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/keys/{key}/ttl", tag = "keys", operation_id = "set_ttl",
     summary = "Set the time to live of a key",
     description = "Value and version stay.",
     params(KeyParameters, Conditions,
         ("TTL" = u64, Header, description = "The seconds from now until the key expires")),
     responses((status = 204, description = "The expiry was changed")),
-)]
+))]
 pub(super) async fn set_ttl<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,
@@ -198,13 +164,13 @@ pub(super) async fn set_ttl<S: Shards>(
     write(&inner, &principal, Right::Write, request, to_mutation).await
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     delete, path = "/keys/{key}/ttl", tag = "keys", operation_id = "persist",
     summary = "Remove the expiry of a key",
     description = "Value and version stay.",
     params(KeyParameters, Conditions),
     responses((status = 204, description = "The expiry was changed")),
-)]
+))]
 pub(super) async fn persist<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

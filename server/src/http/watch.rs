@@ -48,7 +48,7 @@ pub(super) const CONTENT_TYPE_UTF_8: &str = "text/event-stream; charset=utf-8";
 
 pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     get, path = "/watch", tag = "keys", operation_id = "watch",
     summary = "Watch the changes of keys",
     description = "Server-Sent Events. The first is named `ready`. Each unnamed one has the changes of one \
@@ -73,7 +73,7 @@ pub(super) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event
     ),
     responses((status = 200, description = "The events", content_type = "text/event-stream", body = String,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn watch<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

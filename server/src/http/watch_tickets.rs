@@ -44,7 +44,7 @@ fn now() -> SystemTime {
     SystemTime::now()
 }
 
-#[utoipa::path(
+#[cfg_attr(test, utoipa::path(
     post, path = "/watch/tickets", tag = "keys", operation_id = "create_watch_ticket",
     summary = "Get a ticket for a watch",
     description = "A ticket replaces the token in `GET /watch` with the same `prefix` or `key`, at any node. \
@@ -58,7 +58,7 @@ fn now() -> SystemTime {
     ),
     responses((status = 200, description = "The ticket", body = WatchTicket,
         headers(("Cache-Control" = String, description = "`no-store`")))),
-)]
+))]
 pub(super) async fn create<S: Shards>(
     State(inner): State<Arc<Inner<S>>>,
     Extension(principal): Extension<Principal>,

@@ -15,11 +15,14 @@ use trandb_database::{
     Database, ceiling::Ceiling, clock::new_epoch, transactions::TransactionContext,
 };
 use trandb_engine::Layout;
-use trandb_server::{http::Layers, peer_network::PeerNetwork};
 use trandb_startup::node::{exit_error, log_joined, node_config, open_node};
 use trandb_storage::Fsync;
 
 use super::serving::{End, serve_database};
+use crate::{
+    http::{Layers, ServerShards},
+    peer_network::PeerNetwork,
+};
 
 pub(super) async fn serve_cluster_node(
     config: &Config,
@@ -138,7 +141,9 @@ impl Process<'_> {
             }
         };
         let context = TransactionContext::with_clock(new_epoch(), node.clock());
+        let shards = ServerShards::boxed(shards);
         let service = (Database::new(shards, context), listener);
+        let (shutdown, fatal) = (Box::pin(shutdown), Box::pin(fatal));
         let end =
             serve_database(config, self.limits, self.layers, service, shutdown, fatal).await?;
         Ok(match end {

@@ -17,11 +17,11 @@ use trandb_database::{
     ceiling::{Ceiling, Pressure},
     clock::{new_epoch, wall_clock},
     shards::outcome_bytes,
+    task,
     transactions::TransactionContext,
 };
 use trandb_http::connection;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
-use trandb_server::{http::Layers, load::load, testing::Testing};
 use trandb_startup::{
     disk::{self, Owner, exit_on_failure},
     export::export,
@@ -33,8 +33,14 @@ use trandb_storage::Fsync;
 use trandb_telemetry::logging;
 
 use self::{cluster_node::serve_cluster_node, serving::serve_database};
+use crate::{
+    http::{Layers, ServerShards},
+    load::load,
+    testing::Testing,
+};
 
-pub(super) fn main() -> ExitCode {
+/// Runs the program `trandb-server` with the arguments of this process.
+pub fn main() -> ExitCode {
     let (line, listen) = match CommandLine::try_from_args(std::env::args_os()) {
         Ok(read) => read,
         // Only this package knows the commit, so that a new commit does not rebuild `trandb-config`.
@@ -163,22 +169,24 @@ async fn serve_in_memory(
     info!("data is not kept: it is lost when the server stops. Use --data-dir to keep it");
     let memory = Arc::new(MemoryBudget::under(ceiling, limits.memory_limit));
     let shards = LocalShards::new(config.layout(), new_epoch(), memory);
-    tokio::spawn(shards.clone().run_shedding());
+    task::spawn(shards.clone().run_shedding());
     let context = TransactionContext::new(new_epoch(), wall_clock());
-    let database = Database::new(shards, context);
+    let database = Database::new(ServerShards::Plain(shards), context);
     if let Some(path) = &config.testing.load {
         load(path, &database, layers.testing.as_deref()).await?;
     }
-    serve_database(
-        config,
-        limits,
-        layers,
-        (database, None),
-        pending(),
-        pending(),
-    )
-    .await
-    .map(drop)
+    serve_until_signal(config, limits, layers, database).await
+}
+
+async fn serve_until_signal(
+    config: &Config,
+    limits: ByteLimits,
+    layers: &Layers,
+    database: Database<ServerShards>,
+) -> anyhow::Result<()> {
+    let (shutdown, fatal) = (Box::pin(pending()), Box::pin(pending()));
+    let served = serve_database(config, limits, layers, (database, None), shutdown, fatal);
+    served.await.map(drop)
 }
 
 async fn serve_on_disk(
@@ -197,7 +205,7 @@ async fn serve_on_disk(
     });
     let mut opened = opened.map_err(|error| disk::with_remedy(error, path, Owner::SingleServer))?;
     let journal = Arc::clone(opened.log().journal());
-    tokio::spawn(exit_on_failure(journal));
+    task::spawn(exit_on_failure(journal));
     let clock = opened.resume_clock(wall_clock)?;
     let context = TransactionContext::with_clock(new_epoch(), clock.log_clock());
     let directory = opened.log().journal().directory().clone();
@@ -205,7 +213,7 @@ async fn serve_on_disk(
         identity::database_id(&directory),
         identity::begin_run(&directory),
     );
-    tokio::spawn(clock.run());
+    task::spawn(clock.run());
     let (shards, snapshots) = LocalShards::with_log(opened, Arc::clone(&memory));
     if memory.used() > memory.limit() {
         warn!(
@@ -214,25 +222,18 @@ async fn serve_on_disk(
             "the data exceeds the memory limit: writes fail until keys are deleted"
         );
     }
-    tokio::spawn(snapshots.run());
-    tokio::spawn(shards.clone().run_shedding());
-    let database = Database::new(shards.clone(), context).with_identity(id, runs.clone());
+    task::spawn(snapshots.run());
+    task::spawn(shards.clone().run_shedding());
+    let database =
+        Database::new(ServerShards::Plain(shards.clone()), context).with_identity(id, runs.clone());
     // The coordinators of undecided transactions ended with the previous process. The locks of those transactions would
     // delay the first requests.
     database.resolve_all().await;
-    let served = serve_database(
-        config,
-        limits,
-        layers,
-        (database, None),
-        pending(),
-        pending(),
-    )
-    .await;
+    let served = serve_until_signal(config, limits, layers, database).await;
     if shards.close().await.is_err() {
         // `exit_on_failure` ends the process.
         pending::<()>().await;
     }
     identity::end_run(&directory, &runs);
-    served.map(drop)
+    served
 }

@@ -3,19 +3,22 @@
 use std::{net::SocketAddr, os::fd::AsFd as _};
 
 use anyhow::Context as _;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::LocalBoxFuture};
 use tokio::{net::TcpListener, task::JoinSet};
 use tracing::{info, warn};
 use trandb_common::wire::Limits;
 use trandb_config::{ByteLimits, Config};
-use trandb_database::{Database, Shards, cluster_admin::ClusterAdmin, regular_backups::BackupTask};
-use trandb_http::connection;
-use trandb_server::{
-    App,
-    http::{Layers, Settings},
+use trandb_database::{
+    Database, Shards as _, cluster_admin::ClusterAdmin, regular_backups::BackupTask, task,
 };
+use trandb_http::connection;
 use trandb_startup::{following::Following, readiness, signals::TerminationSignals};
 use trandb_telemetry::{logging, monitoring::ProcessInfo};
+
+use crate::{
+    App,
+    http::{Layers, ServerShards, Settings},
+};
 
 /// The reason why a server has stopped serving.
 #[derive(Debug)]
@@ -26,13 +29,13 @@ pub(super) enum End {
 }
 
 /// Serves until a signal arrives, `shutdown` completes, or `fatal` returns an error. Its tasks end with it.
-pub(super) async fn serve_database<S: Shards>(
+pub(super) async fn serve_database(
     config: &Config,
     limits: ByteLimits,
     layers: &Layers,
-    (database, listener): (Database<S>, Option<TcpListener>),
-    shutdown: impl Future<Output = ()>,
-    fatal: impl Future<Output = anyhow::Error>,
+    (database, listener): (Database<ServerShards>, Option<TcpListener>),
+    shutdown: LocalBoxFuture<'_, ()>,
+    fatal: LocalBoxFuture<'_, anyhow::Error>,
 ) -> anyhow::Result<End> {
     let api_limits = Limits::new(
         limits.memory_limit,
@@ -47,20 +50,12 @@ pub(super) async fn serve_database<S: Shards>(
     };
     let app = App::with_layers(database, settings, layers.clone());
 
+    // The tasks are boxed, so that tokio's code for them is compiled once.
     let mut tasks = JoinSet::new();
     let mut process = config.process_info().with_commit(env!("PROGRAM_COMMIT"));
     let follower = start_backups(config, &app, &mut process, &mut tasks)?;
     app.describe_process(process);
-    let recorder = app.clone();
-    tasks.spawn(async move { recorder.record_activity().await });
-    let has_disk = config.data.data_dir.is_some();
-    let (access, balanced) = (layers.access.clone(), app.clone());
-    tasks.spawn(async move {
-        let cluster = balanced.database().shards().cluster_admin();
-        access
-            .balance_shares(cluster.map(ClusterAdmin::usage_exchange), has_disk)
-            .await;
-    });
+    start_measuring(config, layers, &app, &mut tasks);
     let mut signals = TerminationSignals::new()?;
     // Bound last, so that every connection is served.
     let listener = match listener {
@@ -88,10 +83,13 @@ pub(super) async fn serve_database<S: Shards>(
     };
     if app.database().shards().cluster_admin().is_some() {
         let app = app.clone();
-        tasks.spawn(async move {
-            readiness::wait_for_cluster(app.database().shards()).await;
-            announce_ready();
-        });
+        tasks.spawn(
+            async move {
+                readiness::wait_for_cluster(app.database().shards()).await;
+                announce_ready();
+            }
+            .boxed(),
+        );
     } else {
         announce_ready();
     }
@@ -105,7 +103,7 @@ pub(super) async fn serve_database<S: Shards>(
                 return;
             }
         }
-        tokio::spawn(async move {
+        task::spawn(async move {
             let signal = signals.next().await;
             warn!(signal, "second signal: exiting without draining");
             logging::flush();
@@ -113,7 +111,7 @@ pub(super) async fn serve_database<S: Shards>(
         });
     };
     let resolver = app.clone();
-    tasks.spawn(async move { resolver.database().run_maintenance().await });
+    tasks.spawn(async move { resolver.database().run_maintenance().await }.boxed());
     let cut_off = tokio::select! {
         cut_off = connection::serve(listener, app, config.into(), stop) => cut_off,
         error = fatal => return Err(error),
@@ -137,10 +135,29 @@ pub(super) async fn serve_database<S: Shards>(
     })
 }
 
-/// Adds the regular backups to `tasks`, and starts the follower, as far as they are configured.
-fn start_backups<S: Shards>(
+/// Adds the tasks that measure the traffic, for the status page and for the fair shares.
+fn start_measuring(
     config: &Config,
-    app: &App<S>,
+    layers: &Layers,
+    app: &App<ServerShards>,
+    tasks: &mut JoinSet<()>,
+) {
+    let recorder = app.clone();
+    tasks.spawn(async move { recorder.record_activity().await }.boxed());
+    let has_disk = config.data.data_dir.is_some();
+    let (access, app) = (layers.access.clone(), app.clone());
+    let balance = async move {
+        let cluster = app.database().shards().cluster_admin();
+        let exchange = cluster.map(ClusterAdmin::usage_exchange);
+        access.balance_shares(exchange, has_disk).await;
+    };
+    tasks.spawn(balance.boxed());
+}
+
+/// Adds the regular backups to `tasks`, and starts the follower, as far as they are configured.
+fn start_backups(
+    config: &Config,
+    app: &App<ServerShards>,
     process: &mut ProcessInfo,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<Option<Following>> {
@@ -154,8 +171,8 @@ fn start_backups<S: Shards>(
         config.data.directory()?.is_some(),
         app.clone(),
     );
-    tasks.spawn(async move { backups.run(own.database()).await });
-    let follow = |archive| Following::start(app.clone(), archive, has_disk, is_owner);
+    tasks.spawn(async move { backups.run(own.database()).await }.boxed());
+    let follow = |archive| Following::start(Box::new(app.clone()), archive, has_disk, is_owner);
     config.backup.following().map(follow).transpose()
 }
 

@@ -26,7 +26,7 @@ use trandb_local::{LocalShards, MemoryBudget};
 use super::{Fault, FaultRates, Testing};
 use crate::{
     App,
-    http::{Layers, Settings},
+    http::{Layers, ServerShards, Settings},
     load::load,
 };
 
@@ -50,7 +50,7 @@ use crate::{
 /// `docs/building/test-double.md` describes the faults.
 #[derive(Debug)]
 pub struct TestServer {
-    app: App<LocalShards>,
+    app: App<ServerShards>,
     testing: Arc<Testing>,
     address: Option<SocketAddr>,
     /// The server ends when this is dropped.
@@ -260,7 +260,7 @@ impl TestServerBuilder {
         let limits = config.byte_limits()?;
         let memory = Arc::new(MemoryBudget::new(limits.memory_limit));
         let database = Database::new(
-            LocalShards::new(config.shards(), new_epoch(), memory),
+            ServerShards::Plain(LocalShards::new(config.shards(), new_epoch(), memory)),
             TransactionContext::new(new_epoch(), wall_clock()),
         );
         if let Some(path) = &self.load {
@@ -290,7 +290,7 @@ impl TestServerBuilder {
     }
 }
 
-async fn maintain(app: App<LocalShards>, dropped: oneshot::Receiver<()>) {
+async fn maintain(app: App<ServerShards>, dropped: oneshot::Receiver<()>) {
     tokio::select! {
         biased;
         _ = dropped => {}

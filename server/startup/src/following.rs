@@ -51,7 +51,7 @@ impl Following {
     /// Starts to keep each moment of the last `keep` in `directory`. It follows only while `is_owner` says that the
     /// directory belongs to this database. Blocks for the disk.
     pub fn start(
-        server: impl Followed,
+        server: Box<dyn Followed>,
         (directory, keep): (&Path, Duration),
         has_data_directory: bool,
         is_owner: watch::Receiver<bool>,
@@ -65,7 +65,7 @@ impl Following {
         let follower = Follower::new(server.client()?, place, archive, keep);
         server.set_restorable_until(0);
         let (mut task, (is_stopped, stop)) = (JoinSet::new(), watch::channel(false));
-        task.spawn(async move { run(&server, &follower, is_owner, stop).await });
+        task.spawn(async move { run(&*server, &follower, is_owner, stop).await });
         Ok(Self { task, is_stopped })
     }
 
@@ -79,7 +79,7 @@ impl Following {
 }
 
 async fn run(
-    server: &impl Followed,
+    server: &dyn Followed,
     follower: &Follower,
     is_owner: watch::Receiver<bool>,
     mut is_stopped: watch::Receiver<bool>,

@@ -13,7 +13,7 @@ pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
     monitor("GET /limits"),
     monitor("GET /metrics"),
     monitor("GET /cluster"),
-    monitor("GET /activity?after_ms=0"),
+    monitor("GET /activity?after_ms=0&cluster=true"),
     monitor("GET /openapi.json"),
     admin("GET /slow", &[]),
     admin("GET /diagnostics", &[]),

@@ -22,12 +22,10 @@ use trandb_cluster::{
     node_health::SplitObstacle,
     replicated::ReplicatedShards,
 };
-use trandb_database::{
-    Database, hook::Hooked, shards::BoxedShards, transactions::TransactionContext,
-};
+use trandb_database::{Database, hook::Hooked, transactions::TransactionContext};
 use trandb_engine::LogTime;
 use trandb_http::Phase;
-use trandb_server::App;
+use trandb_server::{App, http::ServerShards};
 use trandb_simulation::{
     SharedState, SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn,
     with_seed, zone_name,
@@ -370,7 +368,7 @@ fn start_database(
     node: &Node,
     context: &RunContext,
     cluster: &SharedCluster,
-) -> Database<BoxedShards> {
+) -> Database<ServerShards> {
     let RunContext {
         scenario,
         instrumentation,
@@ -401,7 +399,7 @@ fn start_database(
     );
     // The resolver never crashes.
     let resolver = Database::new(
-        BoxedShards::new(without_faults(&shards)),
+        ServerShards::boxed(without_faults(&shards)),
         transaction_context(incarnation, 1, context, node),
     );
     let (shared, operated) = (cluster.clone(), node.clone());
@@ -409,7 +407,7 @@ fn start_database(
         tokio::join!(biased; resolver.run_maintenance(), follow_remedies(&resolver, &operated, &shared));
     });
     Database::new(
-        BoxedShards::new(shards),
+        ServerShards::boxed(shards),
         transaction_context(incarnation, 0, context, node),
     )
 }
@@ -435,7 +433,7 @@ async fn run_recoveries(host: usize, node: Node, cluster: SharedCluster) {
 
 /// Applies the remedies that the status suggests to an operator, once the clients have ended. A resharding that stalls
 /// without reporting a problem thus fails the run.
-async fn follow_remedies(database: &Database<BoxedShards>, node: &Node, cluster: &SharedCluster) {
+async fn follow_remedies(database: &Database<ServerShards>, node: &Node, cluster: &SharedCluster) {
     loop {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let status = cluster
@@ -468,7 +466,7 @@ async fn stop_at_exit(
 
 /// Serves requests until the process is stopped, and finishes those in progress.
 async fn serve(
-    app: &App<BoxedShards>,
+    app: &App<ServerShards>,
     mut queue: mpsc::UnboundedReceiver<QueuedRequest>,
     stop: &Notify,
 ) {
@@ -493,7 +491,7 @@ async fn serve(
 }
 
 /// A client that disconnects cancels its request, as over a socket.
-async fn handle_request(app: App<BoxedShards>, request: QueuedRequest) {
+async fn handle_request(app: App<ServerShards>, request: QueuedRequest) {
     let QueuedRequest {
         endpoint,
         request,

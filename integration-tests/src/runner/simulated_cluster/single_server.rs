@@ -3,12 +3,9 @@
 use std::{error::Error, sync::Arc};
 
 use trandb_cluster::node::Config;
-use trandb_database::{
-    Database,
-    shards::{BoxedShards, outcome_bytes},
-    transactions::TransactionContext,
-};
+use trandb_database::{Database, shards::outcome_bytes, transactions::TransactionContext};
 use trandb_local::{LocalShards, MemoryBudget, persistence};
+use trandb_server::http::ServerShards;
 use trandb_simulation::{journal_options, spawn, write_journal};
 use trandb_startup::{conversion, identity};
 use trandb_storage::{DataDir, Fsync, disk::SimulatedDisk};
@@ -20,7 +17,7 @@ pub(super) async fn start(
     disk: &SimulatedDisk,
     scenario: &Scenario,
     incarnation: u64,
-) -> Result<Database<BoxedShards>, Box<dyn Error>> {
+) -> Result<Database<ServerShards>, Box<dyn Error>> {
     let (directory, setup) = (DataDir::on_disk(Arc::new(disk.clone()))?, &scenario.setup);
     let memory = Arc::new(MemoryBudget::new(setup.memory_bytes_max));
     let outcome_bytes = |count| outcome_bytes(memory.limit(), count);
@@ -38,7 +35,7 @@ pub(super) async fn start(
     spawn(clock.run());
     let (shards, snapshots) = LocalShards::with_log(opened, memory);
     spawn(snapshots.run());
-    let database = Database::new(BoxedShards::new(shards), context);
+    let database = Database::new(ServerShards::boxed(shards), context);
     database.resolve_all().await;
     Ok(database.with_identity(identity::database_id(&directory), Vec::new()))
 }

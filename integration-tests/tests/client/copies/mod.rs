@@ -358,6 +358,7 @@ impl Drop for Report {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn random_stories() {
     let (seeds, seen) = (Seeds::from_env(SEEDS), Seen::default());
     for (index, seed) in seeds.iter().enumerate() {

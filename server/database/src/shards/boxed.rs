@@ -1,11 +1,11 @@
-//! Any shards behind one type, for tests.
+//! Any shards behind one type.
 //!
 //! The database and the server's routes are generic over [`Shards`], so each implementation compiles all of them again.
-//! Tests have many implementations. In a box they share one copy of that code.
+//! In a box, implementations share one copy of that code.
 
 use std::{fmt, num::NonZeroU16, sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Either};
 use tokio::time::Sleep;
 use trandb_common::Key;
 use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Reply, ShardId};
@@ -14,18 +14,25 @@ use trandb_storage::JournalStats;
 use super::{ShardError, ShardStats, Shards};
 use crate::{ceiling::Ceiling, cluster_admin::ClusterAdmin, memory::MemoryReport, sync::Instant};
 
-/// Shards of any type. Each operation that can wait costs an allocation. Clones are the same shards.
-///
-/// [`Shards::HAS_TRY_OPS`] is false, whatever the shards inside say.
-#[derive(Clone)]
-pub struct BoxedShards(Arc<dyn DynShards>);
+/// Shards of the type `S`, or of any other type in a box. Clones are the same shards.
+#[derive(Debug, Clone)]
+pub enum MaybeBoxed<S> {
+    /// The shards themselves.
+    Plain(S),
+    /// Other shards. Each operation that can wait costs an allocation.
+    Boxed(BoxedShards),
+}
 
-impl BoxedShards {
+impl<S> MaybeBoxed<S> {
     /// Boxes `shards`.
-    pub fn new(shards: impl Shards) -> Self {
-        Self(Arc::new(shards))
+    pub fn boxed(shards: impl Shards) -> Self {
+        Self::Boxed(BoxedShards(Arc::new(shards)))
     }
 }
+
+/// Shards of any type.
+#[derive(Clone)]
+pub struct BoxedShards(Arc<dyn DynShards>);
 
 impl fmt::Debug for BoxedShards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -33,7 +40,7 @@ impl fmt::Debug for BoxedShards {
     }
 }
 
-/// Defines `DynShards` with these methods of [`Shards`], and passes each call through it. Of the methods
+/// Defines `DynShards` with these methods of [`Shards`], and passes each call on. Of the methods
 /// that return a future, an `eager` one begins when it is called, as a subscription must. A `lazy` one borrows its
 /// arguments, and begins at the first poll.
 macro_rules! forward {
@@ -61,15 +68,24 @@ macro_rules! forward {
             })*
         }
 
-        impl Shards for BoxedShards {
-            $(fn $name(&self, $($argument: $type),*) -> $result {
-                DynShards::$name(&*self.0, $($argument),*)
+        impl<S: Shards> Shards for MaybeBoxed<S> {
+            $(#[inline] fn $name(&self, $($argument: $type),*) -> $result {
+                match self {
+                    Self::Plain(shards) => Shards::$name(shards, $($argument),*),
+                    Self::Boxed(shards) => DynShards::$name(&*shards.0, $($argument),*),
+                }
             })*
             $(fn $eager(&self, $($input: $input_type),*) -> impl Future<Output = $value> + Send {
-                DynShards::$eager(&*self.0, $($input),*)
+                match self {
+                    Self::Plain(shards) => Either::Left(Shards::$eager(shards, $($input),*)),
+                    Self::Boxed(shards) => Either::Right(DynShards::$eager(&*shards.0, $($input),*)),
+                }
             })*
             $(async fn $lazy(&self, $($parameter: $($kind)? $(&$referent)?),*) -> $output {
-                DynShards::$lazy(&*self.0, $($parameter),*).await
+                match self {
+                    Self::Plain(shards) => Shards::$lazy(shards, $($parameter),*).await,
+                    Self::Boxed(shards) => DynShards::$lazy(&*shards.0, $($parameter),*).await,
+                }
             })*
         }
     };
@@ -77,6 +93,7 @@ macro_rules! forward {
 
 forward! {
     plain {
+        fn has_try_ops() -> bool;
         fn is_replicated() -> bool;
         fn count() -> NonZeroU16;
         fn layout() -> Layout;

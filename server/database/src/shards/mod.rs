@@ -18,7 +18,10 @@ use trandb_engine::{Command, Layout, LogTime, Query, QueryReply, ReadReply, Repl
 use trandb_storage::{DiskFull, JournalStats};
 
 pub use self::{
-    boxed::BoxedShards, founding_layout::founding_layout, queries::ShardQueries, stats::ShardStats,
+    boxed::{BoxedShards, MaybeBoxed},
+    founding_layout::founding_layout,
+    queries::ShardQueries,
+    stats::ShardStats,
 };
 use crate::{
     ceiling::Ceiling,
@@ -103,7 +106,9 @@ pub(crate) async fn in_one_layout<T, F: Future<Output = T>>(
 /// transactions, backups, snapshots and sessions come early: their caller awaits [`wait_durable`](Self::wait_durable) before it answers a client.
 pub trait Shards: Send + Sync + 'static {
     /// Whether [`try_read`](Self::try_read) and [`try_execute`](Self::try_execute) are implemented.
-    const HAS_TRY_OPS: bool = false;
+    fn has_try_ops(&self) -> bool {
+        false
+    }
 
     /// Whether each command takes a round of a replicated log. It then pays to keep commands out of the log.
     fn is_replicated(&self) -> bool {

@@ -15,7 +15,6 @@ use trandb_database::{
     clock::wall_clock,
     traffic::{TrafficInterval, TrafficReport},
 };
-use utoipa::ToSchema;
 
 pub use self::traffic::TrafficSample;
 use self::traffic::{Counters, add_overlaps};
@@ -27,7 +26,8 @@ const SAMPLE_INTERVAL_MS: u64 = 1000;
 const SAMPLES_MAX: usize = 600;
 
 /// The recent traffic of a node or of its cluster, and the recent events of the cluster.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct Activity {
     /// The present time on the clock of the samples, in milliseconds since 1970. That clock ignores steps of the
@@ -44,7 +44,8 @@ pub struct Activity {
 }
 
 /// Another member that has reported its traffic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct PeerActivity {
     /// Its node id.

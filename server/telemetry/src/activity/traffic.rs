@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, time::Duration};
 use prometheus_client::{encoding::prometheus_text::encode, registry::Registry};
 use serde::Serialize;
 use trandb_database::traffic::{TrafficInterval, TrafficReport};
-use utoipa::ToSchema;
 
 use crate::metrics::{Metrics, WAIT_BUCKETS_SECONDS};
 
@@ -13,7 +12,8 @@ use crate::metrics::{Metrics, WAIT_BUCKETS_SECONDS};
 const DATA_ROUTES: [&str; 4] = ["/keys", "/values", "/count", "/transactions"];
 
 /// The requests for keys and transactions that were answered since the previous sample.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[non_exhaustive]
 pub struct TrafficSample {
     /// The end of the sample, in milliseconds since 1970.
@@ -29,10 +29,10 @@ pub struct TrafficSample {
     /// The error codes of the failures.
     pub errors: Vec<String>,
     /// The median of the response times, estimated from a histogram; `null` without requests.
-    #[schema(required)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub median_seconds: Option<f64>,
     /// The 99th percentile of the response times; `null` without requests.
-    #[schema(required)]
+    #[cfg_attr(feature = "openapi", schema(required))]
     pub p99_seconds: Option<f64>,
 }
 

@@ -136,6 +136,7 @@ fn stored_keys(disk: &SimulatedDisk) -> Vec<Key> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: just check"]
 async fn every_acknowledged_write_stays_on_a_disk() {
     let number = |name, default| std::env::var(name).map_or(default, |it| it.parse().expect(name));
     let first: u64 = number("TRANDB_SEED", 0);

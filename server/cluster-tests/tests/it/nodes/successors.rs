@@ -190,6 +190,7 @@ async fn copy_keeps_the_writes_since_the_recovery() {
 
 /// The new resharding has other patterns than the undone one.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: just check"]
 async fn new_resharding_replaces_no_child_that_a_recovery_needs() {
     at_each_moment(async |time| {
         let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;

@@ -41,7 +41,7 @@ impl<S: StateMachine> RaftGroup<S> {
     ///
     /// Reads Raft's own state, because the metrics may lag behind it and lack an existing replica.
     pub async fn check_membership(&self, id: ReplicaId) -> Option<(u64, bool)> {
-        let read = move |state: &openraft::RaftState<TypeConfig<S>>| {
+        let read = move |state: &openraft::RaftState<TypeConfig>| {
             let latest = state.membership_state.effective();
             let in_force = state.membership_state.committed().log_id() == latest.log_id()
                 && latest.get_joint_config().len() == 1;
@@ -227,9 +227,7 @@ impl<S: StateMachine> Inner<S> {
     }
 }
 
-fn change_error<S: StateMachine>(
-    error: RaftError<TypeConfig<S>, ClientWriteError<TypeConfig<S>>>,
-) -> ChangeError {
+fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => ChangeError::NotLeader {
             leader: leader_address(to),

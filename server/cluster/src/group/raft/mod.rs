@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use openraft::{
-    EntryPayload, LogIdOptionExt as _, ServerState,
+    LogIdOptionExt as _, ServerState,
     async_runtime::WatchReceiver as _,
     errors::{ForwardToLeader, RaftError},
 };
@@ -39,7 +39,7 @@ use self::{
         replacement::{FollowerRequest, OwnRequest},
         snapshot_receiver::{self, IncomingSnapshot, ReceiveFailure},
     },
-    state::{log::Log, state_machine_store::StateMachineStore},
+    state::{any_machine::AnyMachine, log::Log, state_machine_store::StateMachineStore},
     types::TypeConfig,
     writes::{proposal_batcher::ProposalBatcher, urgency},
 };
@@ -79,7 +79,7 @@ pub(crate) use snapshots::successor::Succession;
 pub use state::replica_state::ReplicaState;
 pub use status::Progress;
 
-type Raft<S> = openraft::Raft<TypeConfig<S>, StateMachineStore<S>>;
+type Raft = openraft::Raft<TypeConfig, AnyMachine>;
 
 /// A replica, which runs until [`shutdown`](Group::shutdown). Clones refer to the same replica.
 pub struct RaftGroup<S: StateMachine> {
@@ -102,12 +102,12 @@ struct Inner<S: StateMachine> {
     id: ReplicaId,
     /// The term with which the replica has started. The metrics have 0 until their first report.
     initial_term: u64,
-    raft: Raft<S>,
-    log: Log<S>,
+    raft: Raft,
+    log: Log,
     log_retain_bytes: usize,
     log_bytes_max: usize,
     state_machine: StateMachineStore<S>,
-    proposals: ProposalBatcher<S>,
+    proposals: ProposalBatcher,
     /// The size of the proposed commands that have no reply yet, in bytes.
     proposed_bytes: AtomicUsize,
     incoming_snapshot: Mutex<Option<IncomingSnapshot<S>>>,
@@ -237,7 +237,7 @@ impl<S: StateMachine> RaftGroup<S> {
         };
         let config = config.validate().map_err(|error| refused(&error))?;
         if let Some(store) = store {
-            log.attach(store);
+            log.attach::<S>(store);
         }
         let lease = Arc::new(Lease::new(settings));
         let leader_contact = Arc::default();
@@ -250,7 +250,8 @@ impl<S: StateMachine> RaftGroup<S> {
             epoch,
             id,
             log: log.clone(),
-            state_machine: machine.clone(),
+            state_machine: AnyMachine::new(machine.clone()),
+            encode_append: rpc::encode_append::<S>,
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: settings.snapshot_chunk_bytes,
             leader_contact: Arc::clone(&leader_contact),
@@ -258,7 +259,13 @@ impl<S: StateMachine> RaftGroup<S> {
             follower_replacement: Arc::clone(&follower_replacement),
         }));
         let initial_term = log.term();
-        let raft = Raft::<S>::new(id, Arc::new(config), network, log.clone(), machine.clone());
+        let raft = Raft::new(
+            id,
+            Arc::new(config),
+            network,
+            log.clone(),
+            AnyMachine::new(machine.clone()),
+        );
         let raft = raft.await.map_err(|error| refused(&error))?;
         let (read_barriers, batcher) = read_barrier::new_batcher(raft.clone());
         let inner = Arc::new(Inner {
@@ -417,11 +424,7 @@ impl<S: StateMachine> RaftGroup<S> {
             .inner
             .state_machine
             .with(|applied| applied.last_applied);
-        let entries = self.inner.log.entries(applied.next_index(), u64::MAX);
-        entries.into_iter().filter_map(|entry| match entry.payload {
-            EntryPayload::Normal(proposal) => Some(proposal.0),
-            _ => None,
-        })
+        self.inner.log.commands_after::<S>(applied)
     }
 
     /// Whether this replica is a member of its group, as far as it knows.
@@ -511,7 +514,7 @@ impl<S: StateMachine> RaftGroup<S> {
     }
 }
 
-fn leader_address<S: StateMachine>(to: ForwardToLeader<TypeConfig<S>>) -> Option<Address> {
+fn leader_address(to: ForwardToLeader<TypeConfig>) -> Option<Address> {
     peer_address(to.leader_id, to.leader_node)
 }
 

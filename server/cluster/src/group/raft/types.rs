@@ -1,6 +1,8 @@
 //! The types that openraft is configured with.
+//!
+//! None of them depends on the state machine, so openraft is compiled once for the shards and the cluster map.
 
-use std::{cmp::Ordering, fmt, marker::PhantomData, sync::Arc};
+use std::{any::Any, fmt, sync::Arc};
 
 use openraft::{
     RaftTypeConfig,
@@ -9,18 +11,18 @@ use openraft::{
     },
     vote::RaftLeaderId,
 };
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::runtime::Runtime;
 use crate::group::{LogPosition, ReplicaId, StateMachine};
 
-/// The openraft types for the state machine `S`. Uses Raft's standard mode of one leader per term.
-pub(super) struct TypeConfig<S>(PhantomData<fn() -> S>);
+/// The openraft types. Uses Raft's standard mode of one leader per term.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TypeConfig;
 
-impl<S: StateMachine> RaftTypeConfig for TypeConfig<S> {
-    type D = Proposal<S::Command>;
-    /// `None` for entries without a command.
-    type R = Option<S::Reply>;
+impl RaftTypeConfig for TypeConfig {
+    type D = Proposal;
+    /// A [`StateMachine::Reply`], or `None` for entries without a command.
+    type R = Option<Box<dyn Any + Send + Sync>>;
     type NodeId = ReplicaId;
     /// The peer address.
     type Node = String;
@@ -46,7 +48,7 @@ impl<S: StateMachine> RaftTypeConfig for TypeConfig<S> {
 /// The part of a leader's id that is stored in the log.
 pub(super) type LeaderTerm = <leader_id_std::LeaderId<u64, ReplicaId> as RaftLeaderId>::Committed;
 
-pub(super) type EntryOf<S> = <TypeConfig<S> as RaftTypeConfig>::Entry;
+pub(super) type EntryOf = <TypeConfig as RaftTypeConfig>::Entry;
 pub(super) type LogId = openraft::LogId<LeaderTerm>;
 pub(super) type VoteOf = Vote<leader_id_std::LeaderId<u64, ReplicaId>>;
 pub(super) type Membership = openraft::Membership<ReplicaId, String>;
@@ -64,82 +66,45 @@ pub(super) fn log_id(position: LogPosition) -> LogId {
     LogId::new(LeaderTerm::new(position.term), position.index)
 }
 
-/// A command in the log. Entries are cloned for every follower and for applying, so the command is
-/// shared.
+/// A [`StateMachine::Command`] in the log, with the state machine's answers about it. Entries are cloned for every
+/// follower and for applying, so the command is shared.
 ///
-/// openraft logs entries, and commands hold the keys and values of users. So a proposal prints nothing of its
-/// command: neither `Debug` nor `Display` requires anything of `C`.
-pub(super) struct Proposal<C>(pub(super) Arc<C>);
+/// openraft logs entries, and commands hold the keys and values of users. So a proposal prints nothing of its command.
+#[derive(Clone)]
+pub(super) struct Proposal {
+    command: Arc<dyn Any + Send + Sync>,
+    pub(super) bytes: usize,
+    pub(super) needs_sync: bool,
+    pub(super) needs_stored_commit: bool,
+    pub(super) may_linger: bool,
+}
 
-impl<C> Clone for Proposal<C> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
+impl Proposal {
+    pub(super) fn new<S: StateMachine>(command: Arc<S::Command>) -> Self {
+        Self {
+            bytes: S::command_bytes(&command),
+            needs_sync: S::needs_sync(&command),
+            needs_stored_commit: S::needs_stored_commit(&command),
+            may_linger: S::may_linger(&command),
+            command,
+        }
+    }
+
+    /// Returns the command. `S` must be the state machine of the proposal's group.
+    pub(super) fn command<S: StateMachine>(&self) -> Arc<S::Command> {
+        let command = Arc::clone(&self.command).downcast();
+        command.expect("a group has one type of commands")
     }
 }
 
-impl<C> fmt::Debug for Proposal<C> {
+impl fmt::Debug for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("command")
     }
 }
 
-impl<C> fmt::Display for Proposal<C> {
+impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
-    }
-}
-
-impl<C: Serialize> Serialize for Proposal<C> {
-    fn serialize<Z: Serializer>(&self, serializer: Z) -> Result<Z::Ok, Z::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de, C: Deserialize<'de>> Deserialize<'de> for Proposal<C> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        C::deserialize(deserializer).map(|command| Self(Arc::new(command)))
-    }
-}
-
-// openraft requires these traits of a type that has no values. Deriving them would require them of
-// `S`.
-
-impl<S> fmt::Debug for TypeConfig<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TypeConfig")
-    }
-}
-
-impl<S> Clone for TypeConfig<S> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<S> Copy for TypeConfig<S> {}
-
-impl<S> Default for TypeConfig<S> {
-    fn default() -> Self {
-        Self(PhantomData)
-    }
-}
-
-impl<S> PartialEq for TypeConfig<S> {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl<S> Eq for TypeConfig<S> {}
-
-impl<S> PartialOrd for TypeConfig<S> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<S> Ord for TypeConfig<S> {
-    fn cmp(&self, _: &Self) -> Ordering {
-        Ordering::Equal
     }
 }

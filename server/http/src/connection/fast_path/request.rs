@@ -329,7 +329,9 @@ impl SimpleRequest<'_> {
         }
         let handled = match tokens.share() {
             Some(share) => self.handle_in_share(app, share, key, connection, output),
-            None if S::Shards::HAS_TRY_OPS => self.try_respond(app, key, connection, output),
+            None if app.database().shards().has_try_ops() => {
+                self.try_respond(app, key, connection, output)
+            }
             None => self.begin(app, key).map(Handled::Pending),
         };
         handled.unwrap_or(Handled::No)
@@ -412,7 +414,7 @@ impl SimpleRequest<'_> {
         connection: ConnectionHeaders<'_>,
         output: &mut Vec<u8>,
     ) -> Option<Handled> {
-        if !S::Shards::HAS_TRY_OPS || share.has_queue() {
+        if !app.database().shards().has_try_ops() || share.has_queue() {
             let pending = self.begin(app, key)?;
             return Some(Handled::Pending(pending.in_share(share, self.body_bytes())));
         }

@@ -1,12 +1,22 @@
 //! Writes the records of a replica's log, and reports them once they are durable.
 
-use std::{io, sync::Arc};
+use std::{collections::vec_deque, io, sync::Arc};
 
-use serde::Serialize;
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use trandb_storage::{Fsync, Journal, Position};
 
 use super::{record::Record, store::GroupStore, write_times::WriteTimes};
+use crate::{
+    codec::encode_record,
+    group::{
+        StateMachine,
+        raft::{
+            state::entry_format::store_entry,
+            types::{EntryOf, LogId, position},
+        },
+    },
+};
 
 /// The moment at which a record is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +31,9 @@ pub(crate) enum Durability {
 pub(crate) struct LogWriter {
     pub(crate) store: Arc<GroupStore>,
     pub(crate) times: WriteTimes,
+    /// Encodes a [`Record::Append`] with the commit and the entries.
+    pub(in crate::group::raft) encode_append:
+        fn(Option<LogId>, vec_deque::Iter<'_, EntryOf>) -> Bytes,
     /// Bounded by the size of the log: each report stands for at least one entry, or for the one pending vote.
     pending: mpsc::UnboundedSender<PendingReport>,
 }
@@ -33,24 +46,30 @@ struct PendingReport {
 
 impl LogWriter {
     /// Creates a writer with its task, which ends when the writer is dropped.
-    pub(crate) fn spawn(store: Arc<GroupStore>) -> Self {
+    pub(crate) fn spawn<S: StateMachine>(store: Arc<GroupStore>) -> Self {
         let (pending, queue) = mpsc::unbounded_channel();
         tokio::spawn(report_in_order(Arc::clone(store.journal()), queue));
         Self {
             store,
             times: WriteTimes::default(),
+            encode_append: |committed, entries| {
+                encode_record(&Record::Append {
+                    committed: committed.as_ref().map(position),
+                    entries: entries.map(store_entry::<S>).collect(),
+                })
+            },
             pending,
         }
     }
 
-    /// Appends a record. Calls `report` when it is durable, after the reports of all earlier records.
-    pub(crate) fn write<C: Serialize>(
+    /// Appends an encoded record. Calls `report` when it is durable, after the reports of all earlier records.
+    pub(crate) fn write(
         &self,
-        record: &Record<C>,
+        record: &[u8],
         durability: Durability,
         report: impl FnOnce(io::Result<()>) + Send + 'static,
     ) {
-        let position = self.store.append(record);
+        let position = self.store.append_encoded(record);
         // Fails only while the runtime shuts down.
         let _ = self.pending.send(PendingReport {
             position,

@@ -54,7 +54,11 @@ impl GroupStore {
     }
 
     pub(crate) fn append<C: Serialize>(&self, record: &Record<C>) -> Position {
-        self.journal.append(self.stream, &encode_record(record))
+        self.append_encoded(&encode_record(record))
+    }
+
+    pub(super) fn append_encoded(&self, record: &[u8]) -> Position {
+        self.journal.append(self.stream, record)
     }
 
     /// Reserves space for records of `bytes`, if a segment divided by `reserve_divisor` remains.

@@ -98,8 +98,8 @@ impl<S: StateMachine> Inner<S> {
     pub(in crate::group::raft) async fn vote(
         &self,
         ballot: Ballot,
-        request: VoteRequest<TypeConfig<S>>,
-    ) -> Result<VoteResponse<TypeConfig<S>>, Refusal> {
+        request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, Refusal> {
         let mut leader = self.failover.leader.lock().await;
         if let Some(leader) = leader.as_mut()
             && self.log.term() == leader.vote.leader_id.term
@@ -180,7 +180,7 @@ impl<S: StateMachine> Inner<S> {
 
     /// Whether this replica wins a tie with a candidate. On a busy machine two turns may overlap, and only one of the
     /// campaigns should pass its pre-vote.
-    fn goes_before(&self, candidate: &VoteRequest<TypeConfig<S>>) -> bool {
+    fn goes_before(&self, candidate: &VoteRequest<TypeConfig>) -> bool {
         self.id < candidate.vote.leader_id.voted_for
             && self.log.last_position() == candidate.last_log_id.as_ref().map(position)
     }

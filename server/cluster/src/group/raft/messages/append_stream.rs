@@ -29,13 +29,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::replica_client::ReplicaClient;
 use crate::{
-    group::{
-        StateMachine,
-        raft::{
-            state::log::needs_sync,
-            types::{TypeConfig, position},
-            writes::urgency::Urgency,
-        },
+    group::raft::{
+        state::log::needs_sync,
+        types::{TypeConfig, position},
+        writes::urgency::Urgency,
     },
     transport::Transport,
 };
@@ -53,14 +50,14 @@ const TRAILING_DELAY: Duration = Duration::from_millis(10);
 /// purges only when it has ended. Heartbeats look the same, so such a request is not given up at once.
 const PURGE_PATIENCE: Duration = Duration::from_millis(5);
 
-type AppendRequest<S> = AppendEntriesRequest<TypeConfig<S>>;
-type AppendResult<S> = Result<raft::AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
+type AppendRequest = AppendEntriesRequest<TypeConfig>;
+type AppendResult = Result<raft::AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Sends each of `requests` once the previous one is answered, until one fails or they end.
-pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
-    peer: &'s ReplicaClient<S, T>,
-    requests: impl Stream<Item = AppendRequest<S>> + Send + Unpin + 's,
-) -> BoxStream<'s, AppendResult<S>> {
+pub(super) fn send_appends<'s, T: Transport>(
+    peer: &'s ReplicaClient<T>,
+    requests: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
+) -> BoxStream<'s, AppendResult> {
     let requests = Some(requests.fuse());
     Box::pin(stream::unfold(
         (requests, None, false),
@@ -81,7 +78,7 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
             let last = request.entries.last().map(RaftEntry::log_id).or(before);
             // A follower that is catching up must not be slowed down. The same holds for a follower that receives
             // locks: requests at its node wait until it has applied their release.
-            let may_trail = !request.entries.iter().any(needs_sync::<S>)
+            let may_trail = !request.entries.iter().any(needs_sync)
                 && has_entries
                 && log.last_position() == last.as_ref().map(position);
             let response = tokio::select! {
@@ -106,11 +103,11 @@ pub(super) fn send_appends<'s, S: StateMachine, T: Transport>(
 }
 
 /// The next request to send. Skips an empty request if another one follows soon.
-async fn next_request<S: StateMachine>(
-    requests: &mut (impl Stream<Item = AppendRequest<S>> + Unpin),
+async fn next_request(
+    requests: &mut (impl Stream<Item = AppendRequest> + Unpin),
     trails: bool,
     urgency: &Urgency,
-) -> Option<AppendRequest<S>> {
+) -> Option<AppendRequest> {
     if trails {
         sleep(TRAILING_DELAY).await;
     }
@@ -146,9 +143,14 @@ mod tests {
         group::{
             LogPosition, ReplicaId, Settings, SnapshotPermits,
             raft::{
-                messages::{replica_client::LocalReplica, rpc::AppendResponse},
+                messages::{
+                    replica_client::LocalReplica,
+                    rpc::{self, AppendResponse},
+                },
                 reads::lease::Lease,
-                state::{log::Log, state_machine_store::StateMachineStore},
+                state::{
+                    any_machine::AnyMachine, log::Log, state_machine_store::StateMachineStore,
+                },
                 types::{EntryOf, LogId, Proposal, VoteOf, log_id},
             },
         },
@@ -165,7 +167,7 @@ mod tests {
         }
     }
 
-    fn client<T>(log: Log<Shard>, transport: T) -> ReplicaClient<Shard, T> {
+    fn client<T>(log: Log, transport: T) -> ReplicaClient<T> {
         let follower = ReplicaId::first(NodeId(2));
         ReplicaClient {
             local: Arc::new(LocalReplica {
@@ -174,7 +176,8 @@ mod tests {
                 epoch: Epoch::FIRST,
                 id: ReplicaId::first(NodeId(1)),
                 log,
-                state_machine: StateMachineStore::new(Shard::new(1)),
+                state_machine: AnyMachine::new(StateMachineStore::new(Shard::new(1))),
+                encode_append: rpc::encode_append::<Shard>,
                 snapshot_permits: SnapshotPermits::default(),
                 snapshot_chunk_bytes: 1,
                 lease: Arc::new(Lease::new(&Settings::default())),
@@ -208,16 +211,16 @@ mod tests {
 
     /// Sends `command` twice, and returns the time between the requests.
     async fn delay_after(command: Command, is_committed: bool) -> Duration {
-        let entry = EntryOf::<Shard> {
+        let entry = EntryOf {
             log_id: log_id(LogPosition { term: 1, index: 0 }),
-            payload: EntryPayload::Normal(Proposal(Arc::new(command))),
+            payload: EntryPayload::Normal(Proposal::new::<Shard>(Arc::new(command))),
         };
         let mut log = Log::new(usize::MAX, usize::MAX);
         log.replay_entry(entry.clone()).expect("the first entry");
         let committed = is_committed.then_some(entry.log_id);
         log.save_committed(committed).await.expect("in memory");
         let peer = client(log, Follower);
-        let request = AppendRequest::<Shard> {
+        let request = AppendRequest {
             vote: VoteOf::new_committed(1, peer.local.id),
             prev_log_id: None,
             entries: vec![entry],
@@ -244,7 +247,7 @@ mod tests {
         ] {
             let (urgency, start) = (Urgency::default(), Instant::now());
             urgency.raise(Duration::from_secs(is_urgent.into()));
-            let empty = AppendRequest::<Shard> {
+            let empty = AppendRequest {
                 vote: VoteOf::new_committed(1, ReplicaId::first(NodeId(1))),
                 prev_log_id: None,
                 entries: Vec::new(),
@@ -294,7 +297,7 @@ mod tests {
     /// Plays the leader's log and the follower, and records when each request is built and sent.
     struct Script {
         exchanges: Vec<Exchange>,
-        log: Log<Shard>,
+        log: Log,
         times: Mutex<Vec<(Instant, Option<Instant>)>>,
     }
 
@@ -305,13 +308,15 @@ mod tests {
             exchanges.map(|sent| sent.entries.len() as u64).sum()
         }
 
-        fn append(&self, index: u64, kind: EntryKind) -> EntryOf<Shard> {
-            let entry = EntryOf::<Shard> {
+        fn append(&self, index: u64, kind: EntryKind) -> EntryOf {
+            let entry = EntryOf {
                 log_id: log_id(LogPosition { term: 1, index }),
                 payload: match kind {
-                    EntryKind::Write => EntryPayload::Normal(Proposal(Arc::new(delete()))),
+                    EntryKind::Write => {
+                        EntryPayload::Normal(Proposal::new::<Shard>(Arc::new(delete())))
+                    }
                     EntryKind::ReleaseOfLocks => {
-                        EntryPayload::Normal(Proposal(Arc::new(finalize())))
+                        EntryPayload::Normal(Proposal::new::<Shard>(Arc::new(finalize())))
                     }
                     EntryKind::NewLeader => EntryPayload::Blank,
                 },
@@ -326,7 +331,7 @@ mod tests {
             saved.expect("in memory");
         }
 
-        async fn build_request(&self, number: usize) -> AppendRequest<Shard> {
+        async fn build_request(&self, number: usize) -> AppendRequest {
             if number > 0 && self.exchanges[number - 1].entries.is_empty() {
                 // Too late to replace the empty request, and in time for its response.
                 sleep(URGENT_EMPTY_APPEND_DELAY + Duration::from_millis(1)).await;
@@ -348,7 +353,7 @@ mod tests {
             let is_committed = exchange.commit == Commit::BeforeRequest;
             self.commit(end.saturating_sub((!is_committed).into()))
                 .await;
-            AppendRequest::<Shard> {
+            AppendRequest {
                 vote: VoteOf::new_committed(1, ReplicaId::first(NodeId(1))),
                 prev_log_id: last_of(first),
                 entries,

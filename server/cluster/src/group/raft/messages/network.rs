@@ -21,9 +21,9 @@ use super::{
 };
 use crate::{
     group::{
-        ReplicaId, StateMachine,
+        ReplicaId,
         raft::{
-            state::state_machine_store::{ReceivedState, Snapshot},
+            state::any_machine::{Installation, Snapshot},
             types::{TypeConfig, VoteOf},
         },
     },
@@ -32,26 +32,23 @@ use crate::{
 };
 
 /// Creates a client for each other replica.
-pub(in crate::group::raft) struct ReplicaClientFactory<S: StateMachine, T>(
-    pub(in crate::group::raft) Arc<LocalReplica<S, T>>,
+pub(in crate::group::raft) struct ReplicaClientFactory<T>(
+    pub(in crate::group::raft) Arc<LocalReplica<T>>,
 );
 
 /// The return type that openraft requires of `stream_append`.
-type AppendStreamFuture<'s, S> = BoxFuture<
+type AppendStreamFuture<'s> = BoxFuture<
     's,
     Result<
-        BoxStream<'s, Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>>>,
-        RPCError<TypeConfig<S>>,
+        BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+        RPCError<TypeConfig>,
     >,
 >;
 
-impl<S: StateMachine, T: Transport> RaftNetworkFactory<TypeConfig<S>> for ReplicaClientFactory<S, T>
-where
-    ReplicaClient<S, T>: RaftNetworkV2<TypeConfig<S>>,
-{
-    type Network = ReplicaClient<S, T>;
+impl<T: Transport> RaftNetworkFactory<TypeConfig> for ReplicaClientFactory<T> {
+    type Network = ReplicaClient<T>;
 
-    async fn new_client(&mut self, target: ReplicaId, at: &String) -> ReplicaClient<S, T> {
+    async fn new_client(&mut self, target: ReplicaId, at: &String) -> ReplicaClient<T> {
         ReplicaClient {
             local: Arc::clone(&self.0),
             id: target,
@@ -64,20 +61,20 @@ where
     }
 }
 
-impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClient<S, T> {
-    type SnapshotData = Option<ReceivedState<S>>;
+impl<T: Transport> RaftNetworkV2<TypeConfig> for ReplicaClient<T> {
+    type SnapshotData = Option<Installation>;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig<S>>,
+        request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.append(request).await
     }
 
-    fn stream_append<I>(&mut self, requests: I, _: RPCOption) -> AppendStreamFuture<'_, S>
+    fn stream_append<I>(&mut self, requests: I, _: RPCOption) -> AppendStreamFuture<'_>
     where
-        I: Stream<Item = AppendEntriesRequest<TypeConfig<S>>> + OptionalSend + Unpin + 'static,
+        I: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let responses = append_stream::send_appends(self, requests);
         Box::pin(async move { Ok(responses) })
@@ -85,9 +82,9 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
 
     async fn vote(
         &mut self,
-        request: VoteRequest<TypeConfig<S>>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = RaftRequest::Vote(rpc::VoteRequest::new(&request));
         self.call(&request, VOTE_TIMEOUT)
             .await
@@ -96,9 +93,9 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<TypeConfig<S>>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = RaftRequest::PreVote(rpc::VoteRequest::new(&request));
         self.call(&request, VOTE_TIMEOUT)
             .await
@@ -107,9 +104,9 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<TypeConfig<S>>,
+        request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.local
             .lease
             .give_up(request.from_leader().leader_id.term);
@@ -121,10 +118,10 @@ impl<S: StateMachine, T: Transport> RaftNetworkV2<TypeConfig<S>> for ReplicaClie
     async fn full_snapshot(
         &mut self,
         vote: VoteOf,
-        snapshot: Snapshot<S>,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig<S>>, StreamingError<TypeConfig<S>>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let sent = pin!(self.send_snapshot(vote, snapshot.meta.last_log_id));
         let cancelled = pin!(cancel);
         tokio::select! {

@@ -10,11 +10,11 @@ use openraft::{
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::rpc::{AppendRequest, AppendResponse, RaftRequest};
+use super::rpc::{AppendResponse, RaftRequest};
 use crate::{
     codec::{decode, encode},
     group::{
-        ReplicaId, StateMachine,
+        LogPosition, ReplicaId,
         raft::{
             elections::leader_contact::LeaderContact,
             reads::lease::Lease,
@@ -22,7 +22,7 @@ use crate::{
                 replacement::FollowerRequest,
                 snapshot_permits::{SnapshotPermit, SnapshotPermits},
             },
-            state::{log::Log, state_machine_store::StateMachineStore},
+            state::{any_machine::AnyMachine, log::Log},
             types::TypeConfig,
         },
     },
@@ -32,13 +32,16 @@ use crate::{
 };
 
 /// The local replica, as the clients see it.
-pub(in crate::group::raft) struct LocalReplica<S: StateMachine, T> {
+pub(in crate::group::raft) struct LocalReplica<T> {
     pub(in crate::group::raft) transport: Arc<T>,
     pub(in crate::group::raft) group: GroupId,
     pub(in crate::group::raft) epoch: Epoch,
     pub(in crate::group::raft) id: ReplicaId,
-    pub(in crate::group::raft) log: Log<S>,
-    pub(in crate::group::raft) state_machine: StateMachineStore<S>,
+    pub(in crate::group::raft) log: Log,
+    pub(in crate::group::raft) state_machine: AnyMachine,
+    /// [`encode_append`](super::rpc::encode_append) for the commands of this group.
+    pub(in crate::group::raft) encode_append:
+        fn(LogPosition, &AppendEntriesRequest<TypeConfig>) -> Bytes,
     pub(in crate::group::raft) snapshot_permits: SnapshotPermits,
     /// The size of a snapshot's chunk.
     pub(in crate::group::raft) snapshot_chunk_bytes: usize,
@@ -48,8 +51,8 @@ pub(in crate::group::raft) struct LocalReplica<S: StateMachine, T> {
 }
 
 /// Sends requests to one replica.
-pub(in crate::group::raft) struct ReplicaClient<S: StateMachine, T> {
-    pub(in crate::group::raft) local: Arc<LocalReplica<S, T>>,
+pub(in crate::group::raft) struct ReplicaClient<T> {
+    pub(in crate::group::raft) local: Arc<LocalReplica<T>>,
     pub(in crate::group::raft) id: ReplicaId,
     /// The address of the node that holds the replica.
     pub(in crate::group::raft) address: Address,
@@ -57,7 +60,7 @@ pub(in crate::group::raft) struct ReplicaClient<S: StateMachine, T> {
     pub(in crate::group::raft) snapshot_permit: Option<SnapshotPermit>,
 }
 
-impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
+impl<T: Transport> ReplicaClient<T> {
     pub(in crate::group::raft) async fn call_raw(
         &self,
         body: Bytes,
@@ -83,16 +86,16 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         Duration::from_millis(((queued + bytes) / LINK_BYTES_PER_MILLISECOND_MIN) as u64)
     }
 
-    /// Encodes a request to this replica.
-    pub(in crate::group::raft) fn encode_request(&self, message: &RaftRequest<S>) -> Bytes {
+    /// Encodes a request without entries to this replica.
+    pub(in crate::group::raft) fn encode_request(&self, message: &RaftRequest<()>) -> Bytes {
         encode(&(self.id.created, message))
     }
 
     pub(in crate::group::raft) async fn call<A: DeserializeOwned>(
         &self,
-        message: &RaftRequest<S>,
+        message: &RaftRequest<()>,
         timeout: Duration,
-    ) -> Result<A, RPCError<TypeConfig<S>>> {
+    ) -> Result<A, RPCError<TypeConfig>> {
         let response = self.call_raw(self.encode_request(message), timeout).await;
         let response = response.map_err(rpc_error)?;
         decode(&response).ok_or_else(malformed_response)
@@ -100,8 +103,8 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
 
     pub(in crate::group::raft) async fn append(
         &self,
-        mut request: AppendEntriesRequest<TypeConfig<S>>,
-    ) -> Result<AppendResult<TypeConfig<S>>, RPCError<TypeConfig<S>>> {
+        mut request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         if self.local.leader_contact.is_quiet() {
             return Err(Unreachable::from_string("the leader lacks a majority").into());
         }
@@ -116,21 +119,21 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
             .last()
             .map(|entry| entry.log_id)
             .or(previous);
-        let request = RaftRequest::Append(AppendRequest::new(&request));
-        let response: AppendResponse = self.call(&request, APPEND_TIMEOUT).await?;
-        response.load(previous, last).ok_or_else(malformed_response)
+        let body = (self.local.encode_append)(self.id.created, &request);
+        let response = self.call_raw(body, APPEND_TIMEOUT).await;
+        let response = decode::<AppendResponse>(&response.map_err(rpc_error)?);
+        let result = response.and_then(|response| response.load(previous, last));
+        result.ok_or_else(malformed_response)
     }
 }
 
-fn malformed_response<S: StateMachine>() -> RPCError<TypeConfig<S>> {
+fn malformed_response() -> RPCError<TypeConfig> {
     NetworkError::from_string("malformed response").into()
 }
 
 /// Maps errors to openraft's. A refusal will repeat itself, so it is retried with growing delays,
 /// like an unreachable replica.
-pub(in crate::group::raft) fn rpc_error<S: StateMachine>(
-    error: TransportError,
-) -> RPCError<TypeConfig<S>> {
+pub(in crate::group::raft) fn rpc_error(error: TransportError) -> RPCError<TypeConfig> {
     match error {
         TransportError::Unreachable(_)
         | TransportError::Refused(

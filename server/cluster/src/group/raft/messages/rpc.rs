@@ -19,7 +19,7 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    codec::{InvalidRecord, decode_prefix},
+    codec::{InvalidRecord, decode_prefix, encode},
     group::{
         LogPosition, ReplicaId, StateMachine,
         raft::{
@@ -43,11 +43,21 @@ pub(in crate::group::raft) fn shutting_down(_: impl std::error::Error) -> Refusa
     Refusal::ShuttingDown
 }
 
-/// A request to another replica.
+/// Encodes a leader's request to the replica that was `created` at this position.
+pub(in crate::group::raft) fn encode_append<S: StateMachine>(
+    created: LogPosition,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Bytes {
+    encode(&(
+        created,
+        RaftRequest::Append(AppendRequest::new::<S>(request)),
+    ))
+}
+
+/// A request to another replica of a group whose commands are `C`.
 #[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(in crate::group::raft) enum RaftRequest<S: StateMachine> {
-    Append(AppendRequest<S::Command>),
+pub(in crate::group::raft) enum RaftRequest<C> {
+    Append(AppendRequest<C>),
     Vote(VoteRequest),
     PreVote(VoteRequest),
     /// The response is a `Result<(), TransferError>`.
@@ -104,7 +114,7 @@ pub(in crate::group::raft) struct AppendRequest<C> {
 
 impl<C: Send + Sync + 'static> AppendRequest<C> {
     pub(in crate::group::raft) fn new<S: StateMachine<Command = C>>(
-        request: &AppendEntriesRequest<TypeConfig<S>>,
+        request: &AppendEntriesRequest<TypeConfig>,
     ) -> Self {
         Self {
             leader: Vote(request.vote),
@@ -116,7 +126,7 @@ impl<C: Send + Sync + 'static> AppendRequest<C> {
 
     pub(in crate::group::raft) fn load<S: StateMachine<Command = C>>(
         self,
-    ) -> Result<AppendEntriesRequest<TypeConfig<S>>, InvalidRecord> {
+    ) -> Result<AppendEntriesRequest<TypeConfig>, InvalidRecord> {
         Ok(AppendEntriesRequest {
             vote: self.leader.0,
             prev_log_id: self.previous.map(log_id),
@@ -142,9 +152,7 @@ pub(in crate::group::raft) enum AppendResponse {
 }
 
 impl AppendResponse {
-    pub(in crate::group::raft) fn new<S: StateMachine>(
-        result: &AppendResult<TypeConfig<S>>,
-    ) -> Self {
+    pub(in crate::group::raft) fn new(result: &AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(_) => Self::Success,
             Err(AppendError::Conflict { .. }) => Self::Conflict,
@@ -154,11 +162,11 @@ impl AppendResponse {
 
     /// The result of a request with the entries after `previous` up to `last`. Returns `None` if that request cannot
     /// have this response.
-    pub(in crate::group::raft) fn load<S: StateMachine>(
+    pub(in crate::group::raft) fn load(
         self,
         previous: Option<LogId>,
         last: Option<LogId>,
-    ) -> Option<AppendResult<TypeConfig<S>>> {
+    ) -> Option<AppendResult<TypeConfig>> {
         match self {
             Self::Success => Some(Ok(last)),
             Self::Reserved => None,
@@ -180,9 +188,7 @@ pub(in crate::group::raft) struct VoteRequest {
 }
 
 impl VoteRequest {
-    pub(in crate::group::raft) fn new<S: StateMachine>(
-        request: &raft::VoteRequest<TypeConfig<S>>,
-    ) -> Self {
+    pub(in crate::group::raft) fn new(request: &raft::VoteRequest<TypeConfig>) -> Self {
         Self {
             candidate: Vote(request.vote),
             last: request.last_log_id.as_ref().map(position),
@@ -192,10 +198,10 @@ impl VoteRequest {
 
     /// `own_vote` is the candidate and the term of the receiver's latest vote. A term has one leader, so a transfer
     /// comes from the receiver's leader if it is for the next term.
-    pub(in crate::group::raft) fn load<S: StateMachine>(
+    pub(in crate::group::raft) fn load(
         self,
         own_vote: Option<(ReplicaId, u64)>,
-    ) -> raft::VoteRequest<TypeConfig<S>> {
+    ) -> raft::VoteRequest<TypeConfig> {
         let Vote(vote) = self.candidate;
         let leader =
             own_vote.filter(|(_, term)| self.is_transfer && term + 1 == vote.leader_id.term);
@@ -217,9 +223,7 @@ pub(in crate::group::raft) struct VoteResponse {
 }
 
 impl VoteResponse {
-    pub(in crate::group::raft) fn new<S: StateMachine>(
-        response: &raft::VoteResponse<TypeConfig<S>>,
-    ) -> Self {
+    pub(in crate::group::raft) fn new(response: &raft::VoteResponse<TypeConfig>) -> Self {
         Self {
             vote: Vote(response.vote),
             is_granted: response.vote_granted,
@@ -227,7 +231,7 @@ impl VoteResponse {
         }
     }
 
-    pub(in crate::group::raft) fn load<S: StateMachine>(self) -> raft::VoteResponse<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load(self) -> raft::VoteResponse<TypeConfig> {
         raft::VoteResponse::new(self.vote.0, self.last.map(log_id), self.is_granted)
     }
 }
@@ -242,9 +246,7 @@ pub(in crate::group::raft) struct TransferRequest {
 }
 
 impl TransferRequest {
-    pub(in crate::group::raft) fn new<S: StateMachine>(
-        request: &TransferLeaderRequest<TypeConfig<S>>,
-    ) -> Self {
+    pub(in crate::group::raft) fn new(request: &TransferLeaderRequest<TypeConfig>) -> Self {
         Self {
             leader: Vote(*request.from_leader()),
             successor: *request.to_node_id(),
@@ -252,9 +254,7 @@ impl TransferRequest {
         }
     }
 
-    pub(in crate::group::raft) fn load<S: StateMachine>(
-        self,
-    ) -> TransferLeaderRequest<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load(self) -> TransferLeaderRequest<TypeConfig> {
         TransferLeaderRequest::new(self.leader.0, self.successor, self.last.map(log_id))
     }
 }
@@ -273,9 +273,7 @@ pub(super) enum TransferError {
 }
 
 impl TransferError {
-    pub(in crate::group::raft) fn new<S: StateMachine>(
-        error: &TransferLeaderError<TypeConfig<S>>,
-    ) -> Self {
+    pub(in crate::group::raft) fn new(error: &TransferLeaderError<TypeConfig>) -> Self {
         match error {
             TransferLeaderError::VoteChanged { expected, actual } => Self::VoteChanged {
                 expected: Vote(*expected),
@@ -288,9 +286,7 @@ impl TransferError {
         }
     }
 
-    pub(in crate::group::raft) fn load<S: StateMachine>(
-        self,
-    ) -> TransferLeaderError<TypeConfig<S>> {
+    pub(in crate::group::raft) fn load(self) -> TransferLeaderError<TypeConfig> {
         match self {
             Self::VoteChanged { expected, actual } => TransferLeaderError::VoteChanged {
                 expected: expected.0,

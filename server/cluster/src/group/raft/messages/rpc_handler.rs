@@ -32,7 +32,8 @@ pub(in crate::group::raft) async fn handle_rpc<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     body: Bytes,
 ) -> Result<Bytes, Refusal> {
-    let (request, chunk) = decode_prefix::<RaftRequest<S>>(&body).ok_or(Refusal::Malformed)?;
+    let (request, chunk) =
+        decode_prefix::<RaftRequest<S::Command>>(&body).ok_or(Refusal::Malformed)?;
     let response = match request {
         RaftRequest::Vote(_) | RaftRequest::PreVote(_) | RaftRequest::TransferLeader(_)
             if inner.log.abstains() =>
@@ -40,7 +41,7 @@ pub(in crate::group::raft) async fn handle_rpc<S: StateMachine>(
             return Err(Refusal::Busy);
         }
         RaftRequest::Append(request) => {
-            let request = request.load().map_err(|_| Refusal::Malformed)?;
+            let request = request.load::<S>().map_err(|_| Refusal::Malformed)?;
             encode(&append(inner, request, body.len()).await?)
         }
         RaftRequest::Vote(request) => encode(&Box::pin(vote(inner, Ballot::Vote, request)).await?),
@@ -71,7 +72,7 @@ pub(in crate::group::raft) async fn handle_rpc<S: StateMachine>(
 /// Appends the entries of a request of `bytes`.
 async fn append<S: StateMachine>(
     inner: &Inner<S>,
-    request: AppendEntriesRequest<TypeConfig<S>>,
+    request: AppendEntriesRequest<TypeConfig>,
     bytes: usize,
 ) -> Result<AppendResponse, Refusal> {
     let arrived_at = Instant::now();
@@ -119,7 +120,7 @@ mod tests {
     use std::time::Duration;
 
     use tokio::time::sleep;
-    use trandb_engine::Shard;
+    use trandb_engine::{Command, Shard};
 
     use super::*;
     use crate::{
@@ -151,7 +152,7 @@ mod tests {
         let replica = replica.await.expect("valid settings");
         let is_granted = async || {
             let vote = openraft::raft::VoteRequest::new(VoteOf::new(2, candidate), None);
-            let vote = RaftRequest::<Shard>::Vote(VoteRequest::new::<Shard>(&vote));
+            let vote = RaftRequest::<Command>::Vote(VoteRequest::new(&vote));
             let response = handle_rpc(&replica.inner, encode(&vote)).await.ok();
             let response = response.and_then(|response| decode::<VoteResponse>(&response));
             response.is_some_and(|response| response.is_granted)
@@ -169,7 +170,7 @@ mod tests {
         let request = Request {
             group: GROUP,
             epoch: Epoch::FIRST,
-            body: encode(&(earlier, RaftRequest::<Shard>::CanReceiveSnapshot)),
+            body: encode(&(earlier, RaftRequest::<Command>::CanReceiveSnapshot)),
         };
         let response = replica.handle(NodeId(1), request).await;
         assert_eq!(response, Err(Refusal::UnknownGroup));

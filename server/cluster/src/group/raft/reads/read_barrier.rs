@@ -14,7 +14,7 @@ use tokio::{
 
 use crate::{
     group::{
-        ReadError, StateMachine,
+        ReadError,
         raft::{Raft, peer_address},
     },
     limits::{BARRIER_READS_MAX, BARRIER_TIMEOUT},
@@ -24,8 +24,8 @@ pub(in crate::group::raft) type BarrierWaiter = oneshot::Sender<Result<(), ReadE
 
 /// Returns a channel for waiting reads, and the task that serves them until all senders are
 /// dropped.
-pub(in crate::group::raft) fn new_batcher<S: StateMachine>(
-    raft: Raft<S>,
+pub(in crate::group::raft) fn new_batcher(
+    raft: Raft,
 ) -> (mpsc::Sender<BarrierWaiter>, impl Future<Output = ()> + Send) {
     let (ask, mut asked) = mpsc::channel::<BarrierWaiter>(BARRIER_READS_MAX);
     let run = async move {
@@ -42,7 +42,7 @@ pub(in crate::group::raft) fn new_batcher<S: StateMachine>(
     (ask, run)
 }
 
-async fn confirm_leadership<S: StateMachine>(raft: &Raft<S>) -> Result<(), ReadError> {
+async fn confirm_leadership(raft: &Raft) -> Result<(), ReadError> {
     let option = LinearizerOption::from(ReadPolicy::ReadIndex);
     match raft.ensure_linearizable(option).await {
         Ok(_) => Ok(()),

@@ -29,7 +29,10 @@ use crate::{
                 store::SnapshotFile,
             },
             messages::rpc::{ChunkHeader, ChunkResponse, Vote, shutting_down},
-            state::state_machine_store::{ReceivedState, Snapshot, StateMachineStore},
+            state::{
+                any_machine::Snapshot,
+                state_machine_store::{ReceivedState, StateMachineStore},
+            },
             types::{SnapshotMeta, TypeConfig, VoteOf, position},
         },
     },
@@ -115,7 +118,7 @@ impl<S: StateMachine> IncomingSnapshot<S> {
                 .filter(|_| !inner.is_shut_down())?;
             let begun = match to {
                 Addressee::Receiver => {
-                    let replica = inner.log.snapshot_header(store, &header.meta);
+                    let replica = inner.log.snapshot_header::<S>(store, &header.meta);
                     store.begin_snapshot(lock, replica).await
                 }
                 Addressee::Successor(epoch, id) => {
@@ -197,9 +200,10 @@ pub(in crate::group::raft) async fn receive_chunk<S: StateMachine>(
     let Some(whole) = take_whole(inner, to).await else {
         return Ok(ChunkResponse::Rejected);
     };
-    let snapshot = Snapshot::<S> {
-        meta: whole.meta,
-        snapshot: Some(whole.received),
+    let (machine, meta) = (inner.state_machine.clone(), whole.meta);
+    let snapshot = Snapshot {
+        meta: meta.clone(),
+        snapshot: Some(Box::pin(machine.install(meta, whole.received))),
     };
     let response = install_snapshot(inner, whole.vote, snapshot).await?;
     *inner.receive_failure.last() = None;
@@ -287,7 +291,7 @@ pub(super) async fn take_whole<S: StateMachine>(
         meta: whole.meta,
         received: ReceivedState {
             state: whole.state?,
-            file: whole.file.map(Box::new),
+            file: whole.file,
             is_hollow: whole.is_skimming,
         },
         _restorer: whole.restorer,
@@ -308,8 +312,8 @@ pub(super) fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
 async fn install_snapshot<S: StateMachine>(
     inner: &Arc<Inner<S>>,
     vote: VoteOf,
-    snapshot: Snapshot<S>,
-) -> Result<SnapshotResponse<TypeConfig<S>>, Refusal> {
+    snapshot: Snapshot,
+) -> Result<SnapshotResponse<TypeConfig>, Refusal> {
     let (done, installed) = oneshot::channel();
     let (lock, raft) = (Arc::clone(&inner.install_lock), inner.raft.clone());
     let log = inner.log.clone();
@@ -405,7 +409,7 @@ pub(in crate::group::raft) mod tests {
 
     async fn send_request(
         to: &RaftGroup<Shard>,
-        message: RaftRequest<Shard>,
+        message: RaftRequest<Command>,
         rest: &[u8],
     ) -> Bytes {
         let request = Request {
@@ -465,7 +469,7 @@ pub(in crate::group::raft) mod tests {
     #[tokio::test]
     async fn snapshot_of_received_entries_changes_nothing() {
         let replica = replica(&SnapshotPermits::default()).await;
-        let entry = |index| EntryOf::<Shard> {
+        let entry = |index| EntryOf {
             log_id: log_id(LogPosition { term: 1, index }),
             payload: EntryPayload::Blank,
         };

@@ -34,16 +34,13 @@ use trandb_database::task::{self, run_blocking};
 use super::snapshot_permits::SnapshotPermit;
 use crate::{
     codec::decode,
-    group::{
-        StateMachine,
-        raft::{
-            messages::{
-                replica_client::{ReplicaClient, rpc_error},
-                rpc::{ChunkHeader, ChunkResponse, RaftRequest, Vote},
-            },
-            state::state_machine_store::StateMachineStore,
-            types::{LogId, TypeConfig, VoteOf},
+    group::raft::{
+        messages::{
+            replica_client::{ReplicaClient, rpc_error},
+            rpc::{ChunkHeader, ChunkResponse, RaftRequest, Vote},
         },
+        state::any_machine::Machine,
+        types::{LogId, TypeConfig, VoteOf},
     },
     limits::{SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_OFFER_TIMEOUT},
     transport::Transport,
@@ -52,15 +49,15 @@ use crate::{
 /// Time for openraft to record the replica's position and to send it the entries after that.
 const PIN_RELEASE_DELAY: Duration = Duration::from_secs(1);
 
-type SendResult<S> = Result<SnapshotResponse<TypeConfig<S>>, RPCError<TypeConfig<S>>>;
+type SendResult = Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>>;
 
-impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
+impl<T: Transport> ReplicaClient<T> {
     /// Sends the current state. `known` is its log position as openraft knows it.
     pub(in crate::group::raft) async fn send_snapshot(
         &mut self,
         vote: VoteOf,
         known: Option<LogId>,
-    ) -> SendResult<S> {
+    ) -> SendResult {
         let permit = match self.snapshot_permit.take() {
             Some(permit) => permit,
             None => self.acquire_permit().await?,
@@ -90,7 +87,7 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         Ok(sent)
     }
 
-    async fn acquire_permit(&self) -> Result<SnapshotPermit, RPCError<TypeConfig<S>>> {
+    async fn acquire_permit(&self) -> Result<SnapshotPermit, RPCError<TypeConfig>> {
         if self
             .call(&RaftRequest::CanReceiveSnapshot, SNAPSHOT_OFFER_TIMEOUT)
             .await?
@@ -101,26 +98,19 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
         }
     }
 
-    async fn send_chunks(&self, vote: VoteOf) -> SendResult<S> {
-        let begun = self.local.state_machine.begin_snapshot();
-        let (meta, mut snapshot) = begun.map_err(|error| NetworkError::new(&error))?;
-        let _end_on_drop = EndSnapshotOnDrop(&self.local.state_machine);
+    async fn send_chunks(&self, vote: VoteOf) -> SendResult {
+        let machine = &*self.local.state_machine.0;
+        let begun = machine.begin_snapshot();
+        let (meta, mut next_chunk) = begun.map_err(|error| NetworkError::new(&error))?;
+        let _end_on_drop = EndSnapshotOnDrop(machine);
+        let bytes = self.local.snapshot_chunk_bytes;
         for number in 0.. {
-            let (machine, bytes) = (
-                self.local.state_machine.clone(),
-                self.local.snapshot_chunk_bytes,
-            );
-            let (chunk, rest) = run_blocking(move || {
-                let chunk =
-                    machine.update(|applied| applied.state.next_chunk(&mut snapshot, bytes));
-                (chunk, snapshot)
-            })
-            .await;
-            snapshot = rest;
-            let Ok(Some(chunk)) = chunk else {
+            let chunk;
+            (chunk, next_chunk) = run_blocking(move || (next_chunk(bytes), next_chunk)).await;
+            let Some(chunk) = chunk else {
                 break;
             };
-            let request = RaftRequest::<S>::SnapshotChunk(ChunkHeader {
+            let request = RaftRequest::SnapshotChunk(ChunkHeader {
                 vote,
                 meta: meta.clone(),
                 number,
@@ -149,9 +139,9 @@ impl<S: StateMachine, T: Transport> ReplicaClient<S, T> {
 
 /// Ends the latest snapshot, even if its sender is dropped halfway. The sender still holds its
 /// permit then, so no other snapshot has begun.
-pub(super) struct EndSnapshotOnDrop<'a, S: StateMachine>(pub(super) &'a StateMachineStore<S>);
+pub(super) struct EndSnapshotOnDrop<'a>(pub(super) &'a dyn Machine);
 
-impl<S: StateMachine> Drop for EndSnapshotOnDrop<'_, S> {
+impl Drop for EndSnapshotOnDrop<'_> {
     fn drop(&mut self) {
         self.0.end_snapshot();
     }
@@ -179,12 +169,14 @@ mod tests {
     use crate::{
         codec::{decode_prefix, encode},
         group::{
-            LogPosition, ReplicaId, Settings,
+            LogPosition, ReplicaId, Settings, StateMachine,
             raft::{
-                messages::replica_client::LocalReplica,
+                messages::{replica_client::LocalReplica, rpc::encode_append},
                 reads::lease::Lease,
                 snapshots::snapshot_permits::SnapshotPermits,
-                state::{log::Log, state_machine_store::StateMachineStore},
+                state::{
+                    any_machine::AnyMachine, log::Log, state_machine_store::StateMachineStore,
+                },
                 types::{EntryOf, Proposal, log_id},
             },
         },
@@ -264,8 +256,7 @@ mod tests {
             if receiver == Receiver::Stopped {
                 return Err(TransportError::Unreachable("stopped".to_owned()));
             }
-            let decoded =
-                decode_prefix::<(LogPosition, RaftRequest<CountingStateMachine>)>(&request.body);
+            let decoded = decode_prefix::<(LogPosition, RaftRequest<()>)>(&request.body);
             let ((_, request), _) = decoded.expect("a request");
             let number = match request {
                 RaftRequest::CanReceiveSnapshot => {
@@ -298,10 +289,7 @@ mod tests {
     fn client(
         permits: &SnapshotPermits,
         receiver: Receiver,
-    ) -> (
-        ReplicaClient<CountingStateMachine, FakeTransport>,
-        Arc<SnapshotCounts>,
-    ) {
+    ) -> (ReplicaClient<FakeTransport>, Arc<SnapshotCounts>) {
         let snapshots = Arc::<SnapshotCounts>::default();
         let local = LocalReplica {
             transport: Arc::new(FakeTransport(Mutex::new(receiver))),
@@ -309,7 +297,10 @@ mod tests {
             epoch: Epoch::FIRST,
             id: ReplicaId::first(NodeId(1)),
             log: Log::new(usize::MAX, 5_000),
-            state_machine: StateMachineStore::new(CountingStateMachine(Arc::clone(&snapshots))),
+            state_machine: AnyMachine::new(StateMachineStore::new(CountingStateMachine(
+                Arc::clone(&snapshots),
+            ))),
+            encode_append: encode_append::<CountingStateMachine>,
             snapshot_permits: permits.clone(),
             snapshot_chunk_bytes: 1,
             lease: Arc::new(Lease::new(&Settings::default())),
@@ -333,10 +324,10 @@ mod tests {
         log_id(LogPosition { term: 1, index })
     }
 
-    async fn append(log: &Log<CountingStateMachine>, indexes: std::ops::Range<u64>) {
-        let entries = indexes.map(|index| EntryOf::<CountingStateMachine> {
+    async fn append(log: &Log, indexes: std::ops::Range<u64>) {
+        let entries = indexes.map(|index| EntryOf {
             log_id: at(index),
-            payload: EntryPayload::Normal(Proposal(Arc::new(()))),
+            payload: EntryPayload::Normal(Proposal::new::<CountingStateMachine>(Arc::new(()))),
         });
         let entries: Vec<_> = entries.collect();
         let mut log = log.clone();

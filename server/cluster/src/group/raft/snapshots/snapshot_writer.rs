@@ -23,7 +23,9 @@ impl<S: StateMachine> Inner<S> {
         };
         // Under the state's lock no entry is applied, so no entry after the snapshot is purged.
         let begun = self.state_machine.update(|applied| {
-            let header = self.log.snapshot_header(store, &snapshot_meta(applied));
+            let header = self
+                .log
+                .snapshot_header::<S>(store, &snapshot_meta(applied));
             (header, applied.state.begin_snapshot())
         });
         let Ok((header, mut cursor)) = begun else {

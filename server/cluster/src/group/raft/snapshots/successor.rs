@@ -45,7 +45,8 @@ impl<S: StateMachine> RaftGroup<S> {
     ) -> Result<Succession, Refusal> {
         let inner = &self.inner;
         let (created, body) = split_target(&request.body).ok_or(Refusal::Malformed)?;
-        let (message, chunk) = decode_prefix::<RaftRequest<S>>(&body).ok_or(Refusal::Malformed)?;
+        let (message, chunk) =
+            decode_prefix::<RaftRequest<S::Command>>(&body).ok_or(Refusal::Malformed)?;
         Ok(match message {
             RaftRequest::Append(append) => {
                 let append = append.load::<S>().map_err(|_| Refusal::Malformed)?;

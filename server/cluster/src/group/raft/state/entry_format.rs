@@ -3,7 +3,10 @@
 //!
 //! The order of all variants and fields is part of both formats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
@@ -25,17 +28,15 @@ pub(crate) struct Entry<C> {
 #[derive(Serialize, Deserialize)]
 enum Payload<C> {
     Blank,
-    Command(Proposal<C>),
+    Command(Arc<C>),
     Membership(Membership),
 }
 
 /// Converts an entry of a log to a stored one.
-pub(in crate::group::raft) fn store_entry<S: StateMachine>(
-    entry: &EntryOf<S>,
-) -> Entry<S::Command> {
+pub(in crate::group::raft) fn store_entry<S: StateMachine>(entry: &EntryOf) -> Entry<S::Command> {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(proposal) => Payload::Command(proposal.clone()),
+        EntryPayload::Normal(proposal) => Payload::Command(proposal.command::<S>()),
         EntryPayload::Membership(membership) => Payload::Membership(Membership::new(membership)),
     };
     Entry {
@@ -47,13 +48,13 @@ pub(in crate::group::raft) fn store_entry<S: StateMachine>(
 /// Converts a stored entry to that of a log.
 pub(in crate::group::raft) fn load_entry<S: StateMachine>(
     entry: Entry<S::Command>,
-) -> Result<EntryOf<S>, InvalidRecord> {
+) -> Result<EntryOf, InvalidRecord> {
     let payload = match entry.payload {
         Payload::Blank => EntryPayload::Blank,
-        Payload::Command(proposal) => EntryPayload::Normal(proposal),
+        Payload::Command(command) => EntryPayload::Normal(Proposal::new::<S>(command)),
         Payload::Membership(membership) => EntryPayload::Membership(membership.load()?),
     };
-    Ok(EntryOf::<S> {
+    Ok(EntryOf {
         log_id: log_id(entry.position),
         payload,
     })

@@ -36,6 +36,7 @@ use trandb_storage::Position;
 
 use super::entry_format::store_entry;
 use crate::{
+    codec::encode_record,
     group::{
         LogPosition, ReplicaId, StateMachine,
         raft::{
@@ -58,10 +59,10 @@ const EMPTY_ENTRY_BYTES: usize = 128;
 const COMPACTION_BYTES_MAX: usize = LOG_COMPACT_AT_BYTES - LOG_RETAIN_BYTES;
 
 /// The log of a replica. Clones share the same log.
-pub(in crate::group::raft) struct Log<S: StateMachine>(Arc<Shared<S>>);
+pub(in crate::group::raft) struct Log(Arc<Shared>);
 
-struct Shared<S: StateMachine> {
-    inner: Mutex<Inner<S>>,
+struct Shared {
+    inner: Mutex<Inner>,
     /// Unset without a data directory, and during a replay.
     writer: OnceLock<LogWriter>,
     /// Notified when the log should be compacted.
@@ -77,9 +78,9 @@ struct Shared<S: StateMachine> {
     share: LogShare,
 }
 
-struct Inner<S: StateMachine> {
+struct Inner {
     /// Consecutive entries, which follow `purged`.
-    entries: VecDeque<EntryOf<S>>,
+    entries: VecDeque<EntryOf>,
     /// The size of `entries`.
     bytes: usize,
     purged: Option<LogId>,
@@ -95,37 +96,37 @@ struct Inner<S: StateMachine> {
     abstains: bool,
 }
 
-impl<S: StateMachine> Clone for Log<S> {
+impl Clone for Log {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-fn entry_bytes<S: StateMachine>(entry: &EntryOf<S>) -> usize {
+fn entry_bytes(entry: &EntryOf) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(proposal) => S::command_bytes(&proposal.0),
+        EntryPayload::Normal(proposal) => proposal.bytes,
         _ => EMPTY_ENTRY_BYTES,
     }
 }
 
-pub(in crate::group::raft) fn needs_sync<S: StateMachine>(entry: &EntryOf<S>) -> bool {
+pub(in crate::group::raft) fn needs_sync(entry: &EntryOf) -> bool {
     match &entry.payload {
-        EntryPayload::Normal(proposal) => S::needs_sync(&proposal.0),
+        EntryPayload::Normal(proposal) => proposal.needs_sync,
         _ => true,
     }
 }
 
-fn needs_stored_commit<S: StateMachine>(entry: &EntryOf<S>) -> bool {
-    matches!(&entry.payload, EntryPayload::Normal(proposal) if S::needs_stored_commit(&proposal.0))
+fn needs_stored_commit(entry: &EntryOf) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if proposal.needs_stored_commit)
 }
 
-impl<S: StateMachine> Inner<S> {
-    fn push(&mut self, entry: EntryOf<S>) -> io::Result<()> {
+impl Inner {
+    fn push(&mut self, entry: EntryOf) -> io::Result<()> {
         let begins = self.entries.is_empty() && self.purged.is_none();
         if entry.log_id().index() != self.next_index() && !begins {
             return Err(io::Error::other("a gap in the log"));
         }
-        self.bytes += entry_bytes::<S>(&entry);
+        self.bytes += entry_bytes(&entry);
         self.entries.push_back(entry);
         Ok(())
     }
@@ -159,12 +160,12 @@ impl<S: StateMachine> Inner<S> {
         last.or(self.purged)
     }
 
-    fn subtract_bytes(&mut self, dropped: &VecDeque<EntryOf<S>>) {
-        self.bytes -= dropped.iter().map(entry_bytes::<S>).sum::<usize>();
+    fn subtract_bytes(&mut self, dropped: &VecDeque<EntryOf>) {
+        self.bytes -= dropped.iter().map(entry_bytes).sum::<usize>();
     }
 }
 
-impl<S: StateMachine> Log<S> {
+impl Log {
     /// Like [`under`](Self::under), without a ceiling.
     #[cfg(test)]
     pub(in crate::group::raft) fn new(compact_at_bytes: usize, pinned_bytes_max: usize) -> Self {
@@ -247,7 +248,7 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Returns an empty log that continues after this one, and the entries of this one.
-    pub(in crate::group::raft) fn take_over(&self) -> (Self, Vec<EntryOf<S>>) {
+    pub(in crate::group::raft) fn take_over(&self) -> (Self, Vec<EntryOf>) {
         let log = Self::under(
             Arc::clone(self.ceiling()),
             self.0.compact_at_bytes,
@@ -261,8 +262,8 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Writes all further changes to `store`, whose records have led to this log.
-    pub(in crate::group::raft) fn attach(&self, store: Arc<GroupStore>) {
-        self.0.writer.get_or_init(|| LogWriter::spawn(store));
+    pub(in crate::group::raft) fn attach<S: StateMachine>(&self, store: Arc<GroupStore>) {
+        self.0.writer.get_or_init(|| LogWriter::spawn::<S>(store));
     }
 
     /// The stream on disk, if there is one.
@@ -283,7 +284,7 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// Returns the end of the journal, and the log at that position without the entries in the snapshot `meta`.
-    pub(in crate::group::raft) fn snapshot_header(
+    pub(in crate::group::raft) fn snapshot_header<S: StateMachine>(
         &self,
         store: &GroupStore,
         meta: &SnapshotMeta,
@@ -305,7 +306,7 @@ impl<S: StateMachine> Log<S> {
         self.lock().vote = Some(vote);
     }
 
-    pub(in crate::group::raft) fn replay_entry(&self, entry: EntryOf<S>) -> io::Result<()> {
+    pub(in crate::group::raft) fn replay_entry(&self, entry: EntryOf) -> io::Result<()> {
         self.lock().push(entry)
     }
 
@@ -321,10 +322,22 @@ impl<S: StateMachine> Log<S> {
     }
 
     /// The entries from index `from` up to, but without, index `to`.
-    pub(in crate::group::raft) fn entries(&self, from: u64, to: u64) -> Vec<EntryOf<S>> {
+    pub(in crate::group::raft) fn entries(&self, from: u64, to: u64) -> Vec<EntryOf> {
         let inner = self.lock();
         let (from, to) = (inner.count_before(from), inner.count_before(to));
         inner.entries.range(from..to.max(from)).cloned().collect()
+    }
+
+    /// The commands of the entries after `applied`.
+    pub(in crate::group::raft) fn commands_after<S: StateMachine>(
+        &self,
+        applied: Option<LogId>,
+    ) -> impl Iterator<Item = Arc<S::Command>> + use<S> {
+        let entries = self.entries(applied.next_index(), u64::MAX);
+        entries.into_iter().filter_map(|entry| match entry.payload {
+            EntryPayload::Normal(proposal) => Some(proposal.command::<S>()),
+            _ => None,
+        })
     }
 
     /// Drops the entries from `index` on.
@@ -357,7 +370,7 @@ impl<S: StateMachine> Log<S> {
         self.lock().last_id().as_ref().map(position)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner<S>> {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
         // No code holds the lock while the log is inconsistent, so poisoning can be ignored.
         let inner = self.0.inner.lock();
         inner.unwrap_or_else(PoisonError::into_inner)
@@ -401,7 +414,7 @@ impl<S: StateMachine> Log<S> {
     pub(in crate::group::raft) fn bytes_from(&self, index: u64) -> usize {
         let inner = self.lock();
         let entries = inner.entries.iter().skip(inner.count_before(index));
-        entries.map(entry_bytes::<S>).sum()
+        entries.map(entry_bytes).sum()
     }
 
     /// Waits until the log has grown large enough for a compaction.
@@ -437,7 +450,7 @@ impl<S: StateMachine> Log<S> {
             if left <= bytes || kept_from >= end {
                 break;
             }
-            left -= entry_bytes::<S>(entry);
+            left -= entry_bytes(entry);
             kept_from += 1;
         }
         inner.purge_end = inner.purge_end.max(kept_from);
@@ -480,7 +493,7 @@ impl<S: StateMachine> Log<S> {
 
     /// Pins the log from the entry at `index`. Returns `None` if that entry is purged or about to
     /// be.
-    pub(in crate::group::raft) fn pin(&self, index: u64) -> Option<LogPin<S>> {
+    pub(in crate::group::raft) fn pin(&self, index: u64) -> Option<LogPin> {
         let mut inner = self.lock();
         if index < inner.first_retained() {
             return None;
@@ -496,12 +509,12 @@ impl<S: StateMachine> Log<S> {
 
 /// Keeps entries in the log for a replica that still needs them, until the pin is dropped or the
 /// log is too long.
-pub(in crate::group::raft) struct LogPin<S: StateMachine> {
-    log: Log<S>,
+pub(in crate::group::raft) struct LogPin {
+    log: Log,
     key: (u64, u64),
 }
 
-impl<S: StateMachine> Drop for LogPin<S> {
+impl Drop for LogPin {
     fn drop(&mut self) {
         let mut inner = self.log.lock();
         inner.pins.remove(&self.key);
@@ -510,11 +523,11 @@ impl<S: StateMachine> Drop for LogPin<S> {
     }
 }
 
-impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
+impl RaftLogReader<TypeConfig> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + std::fmt::Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Result<Vec<EntryOf<S>>, io::Error> {
+    ) -> Result<Vec<EntryOf>, io::Error> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index + 1,
@@ -536,7 +549,7 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<EntryOf<S>>, io::Error> {
+    ) -> Result<Vec<EntryOf>, io::Error> {
         let inner = self.lock();
         // The stream to a follower whose log has shrunk may ask for purged entries. Later ones would leave a gap.
         if start < inner.first_index() {
@@ -546,17 +559,17 @@ impl<S: StateMachine> RaftLogReader<TypeConfig<S>> for Log<S> {
         let mut bytes = 0;
         let batch = inner.entries.range(from..to.max(from)).take_while(|entry| {
             let first = bytes == 0;
-            bytes += entry_bytes::<S>(entry);
+            bytes += entry_bytes(entry);
             first || !Limit::AppendBytes.is_exceeded_by(bytes)
         });
         Ok(batch.cloned().collect())
     }
 }
 
-impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
+impl RaftLogStorage<TypeConfig> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig<S>>, io::Error> {
+    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let inner = self.lock();
         Ok(LogState {
             last_purged_log_id: inner.purged,
@@ -576,7 +589,7 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
             let Some(writer) = self.0.writer.get() else {
                 return Ok(());
             };
-            let record = Record::<()>::Vote((*vote).into());
+            let record = encode_record(&Record::<()>::Vote((*vote).into()));
             writer.write(&record, Durability::Synced, |result| {
                 let _ = report.send(result);
             });
@@ -590,14 +603,11 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
         inner.committed = committed;
         let newly_committed = || inner.entries.range(from.min(to)..to);
         if let Some(writer) = self.0.writer.get()
-            && newly_committed().any(needs_stored_commit::<S>)
+            && newly_committed().any(needs_stored_commit)
             // Otherwise the commit stems from a snapshot, which replaces these entries.
             && newly_committed().next_back().map(|entry| entry.log_id) == committed
         {
-            let record = Record::<()>::Append {
-                committed: committed.as_ref().map(position),
-                entries: Vec::new(),
-            };
+            let record = (writer.encode_append)(committed, inner.entries.range(..0));
             // The journal keeps its order, so no record that depends on the commit outlasts it.
             writer.write(&record, Durability::Synced, |_| {});
         }
@@ -608,13 +618,9 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
         Ok(self.lock().committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        done: IOFlushed<TypeConfig<S>>,
-    ) -> Result<(), io::Error>
+    async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig>) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = EntryOf<S>> + OptionalSend,
+        I: IntoIterator<Item = EntryOf> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut inner = self.lock();
@@ -624,15 +630,12 @@ impl<S: StateMachine> RaftLogStorage<TypeConfig<S>> for Log<S> {
         }
         if let Some(writer) = self.0.writer.get() {
             let appended = || inner.entries.range(before..);
-            let durability = if appended().any(needs_sync::<S>) {
+            let durability = if appended().any(needs_sync) {
                 Durability::Synced
             } else {
                 Durability::ByPolicy
             };
-            let record = Record::Append {
-                committed: inner.committed.as_ref().map(position),
-                entries: appended().map(store_entry::<S>).collect(),
-            };
+            let record = (writer.encode_append)(inner.committed, appended());
             let end_timing = writer
                 .times
                 .start(inner.first_index() + before as u64..inner.next_index());

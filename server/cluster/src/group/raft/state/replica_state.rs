@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use openraft::{EntryPayload, LogIdOptionExt as _};
+use openraft::EntryPayload;
 
 use super::{entry_format::store_entry, log::Log, state_machine_store::StateMachineStore};
 use crate::{
@@ -22,7 +22,7 @@ pub struct ReplicaState<S: StateMachine> {
     pub(in crate::group::raft) group: GroupId,
     pub(in crate::group::raft) epoch: Epoch,
     pub(in crate::group::raft) id: ReplicaId,
-    pub(in crate::group::raft) log: Log<S>,
+    pub(in crate::group::raft) log: Log,
     pub(in crate::group::raft) machine: StateMachineStore<S>,
 }
 
@@ -66,7 +66,7 @@ impl<S: StateMachine> ReplicaState<S> {
     ) {
         let first = |(node, addr): (&NodeId, &String)| (ReplicaId::first(*node), addr.clone());
         let founders: BTreeMap<_, _> = founders.iter().map(first).collect();
-        let entry = EntryOf::<S> {
+        let entry = EntryOf {
             log_id: log_id(LogPosition::default()),
             payload: EntryPayload::Membership(founders.into()),
         };
@@ -92,11 +92,7 @@ impl<S: StateMachine> ReplicaState<S> {
     /// The commands in the log that are not applied yet.
     pub fn unapplied_commands(&self) -> impl Iterator<Item = Arc<S::Command>> + use<S> {
         let applied = self.machine.with(|applied| applied.last_applied);
-        let entries = self.log.entries(applied.next_index(), u64::MAX);
-        entries.into_iter().filter_map(|entry| match entry.payload {
-            EntryPayload::Normal(proposal) => Some(proposal.0),
-            _ => None,
-        })
+        self.log.commands_after::<S>(applied)
     }
 
     /// Changes the part of the state that is not replicated.

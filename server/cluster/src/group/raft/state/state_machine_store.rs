@@ -1,12 +1,5 @@
 //! Applies the log to the state.
 //!
-//! # Snapshots are taken on demand
-//!
-//! A snapshot has two purposes: the log before it can be purged, and a replica that needs purged
-//! entries gets the state instead. The state is in memory anyway, so purging needs no copy of it:
-//! openraft gets a snapshot that consists of metadata alone. A replica that needs the state gets
-//! the current one (`snapshot_sender`).
-//!
 //! Tested with whole groups in `integration-tests/simulation/tests`.
 
 use std::{
@@ -15,35 +8,26 @@ use std::{
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
 };
 
-use futures_util::{Stream, StreamExt as _};
-use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder,
-    entry::RaftEntry as _,
-    storage::{EntryResponder, RaftStateMachine},
-};
+use openraft::{EntryPayload, entry::RaftEntry as _, storage::EntryResponder};
 use trandb_database::task::run_blocking;
-use trandb_engine::Limit;
 
-use super::fingerprints::FingerprintHistory;
+use super::{
+    any_machine::{Chunks, Machine},
+    fingerprints::FingerprintHistory,
+};
 use crate::group::{
     ReplicaId, StateMachine,
     raft::{
         disk::store::{SnapshotFile, SnapshotName},
-        types::{
-            EntryOf, LeaderTerm, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig,
-        },
+        types::{EntryOf, LogId, Membership, SnapshotMeta, StoredMembership, TypeConfig},
     },
 };
 
-/// A snapshot with its state, or with its metadata alone.
-pub(in crate::group::raft) type Snapshot<S> =
-    openraft::Snapshot<LeaderTerm, Membership, Option<ReceivedState<S>>>;
-
-/// A state that the leader has sent. Its parts are boxed, since each of openraft's commands has room for it.
+/// A state that the leader has sent.
 pub(in crate::group::raft) struct ReceivedState<S> {
     pub(in crate::group::raft) state: Box<S>,
     /// Its copy on disk, which becomes valid when the state is installed.
-    pub(in crate::group::raft) file: Option<Box<SnapshotFile>>,
+    pub(in crate::group::raft) file: Option<SnapshotFile>,
     /// Whether the state is [hollow](StateMachine::skim_if_short_of_memory). Only the file has all of it then.
     pub(in crate::group::raft) is_hollow: bool,
 }
@@ -64,12 +48,12 @@ pub(in crate::group::raft) struct AppliedState<S> {
 }
 
 impl<S: StateMachine> AppliedState<S> {
-    fn apply(&mut self, entry: &EntryOf<S>) -> Option<S::Reply> {
+    fn apply(&mut self, entry: &EntryOf) -> Option<S::Reply> {
         let id = entry.log_id();
         self.last_applied = Some(id);
         let reply = match &entry.payload {
             EntryPayload::Blank => None,
-            EntryPayload::Normal(proposal) => Some(self.state.apply(&proposal.0)),
+            EntryPayload::Normal(proposal) => Some(self.state.apply(&proposal.command::<S>())),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(id), membership.clone());
                 None
@@ -118,7 +102,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     /// the `log` and then `change`.
     pub(in crate::group::raft) fn take_over(
         &self,
-        log: &[EntryOf<S>],
+        log: &[EntryOf],
         (me, addr): (ReplicaId, String),
         change: impl FnOnce(&mut S),
     ) -> Self {
@@ -148,7 +132,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     }
 
     /// Applies committed entries that were read from disk.
-    pub(in crate::group::raft) fn replay(&self, entries: &[EntryOf<S>]) {
+    pub(in crate::group::raft) fn replay(&self, entries: &[EntryOf]) {
         let mut applied = self.write();
         for entry in entries {
             let _ = applied.apply(entry);
@@ -179,18 +163,28 @@ impl<S: StateMachine> StateMachineStore<S> {
         }
     }
 
-    fn snapshot_meta(&self) -> SnapshotMeta {
-        self.with(snapshot_meta)
-    }
-
-    /// Begins a snapshot of the current state and returns it with its metadata.
-    pub(in crate::group::raft) fn begin_snapshot(
-        &self,
-    ) -> Result<(SnapshotMeta, S::Snapshot), io::Error> {
-        let begun = self.update(|applied| {
-            (!applied.is_hollow).then(|| (snapshot_meta(applied), applied.state.begin_snapshot()))
-        });
-        begun?.ok_or_else(|| io::Error::other("this replica is installing a snapshot"))
+    /// Replaces the state by a received one at the position `meta`.
+    pub(in crate::group::raft) async fn install(
+        self,
+        meta: SnapshotMeta,
+        received: ReceivedState<S>,
+    ) -> io::Result<()> {
+        let (mut state, file) = (received.state, received.file);
+        let name = file
+            .as_ref()
+            .filter(|_| received.is_hollow)
+            .map(SnapshotFile::name);
+        // Held until the state is replaced, so that no snapshot of the old one follows on disk. A shutdown waits for
+        // it, so no recovery takes over a hollow state.
+        let _lock = match file {
+            Some(file) => Some(file.finish().await.map_err(io::Error::other)?),
+            None => None,
+        };
+        if let Some(name) = name {
+            *state = self.restore_instead(*state, name).await?;
+        }
+        self.replace_state(*state, Some(&meta)).await?;
+        self.update(|applied| applied.installed_snapshots += 1)
     }
 
     /// Replaces the state by one at the position `meta`, or by a hollow one without a position.
@@ -232,12 +226,6 @@ impl<S: StateMachine> StateMachineStore<S> {
             applied.generation += 1;
         });
     }
-
-    /// Ends the latest snapshot.
-    pub(in crate::group::raft) fn end_snapshot(&self) {
-        // After a takeover this fails, which protects a snapshot that the new owner may have begun.
-        let _ = self.update(|applied| applied.state.end_snapshot());
-    }
 }
 
 pub(in crate::group::raft) fn snapshot_meta<S>(applied: &AppliedState<S>) -> SnapshotMeta {
@@ -247,85 +235,41 @@ pub(in crate::group::raft) fn snapshot_meta<S>(applied: &AppliedState<S>) -> Sna
     }
 }
 
-/// Builds snapshots that have a log position but no state.
-pub(in crate::group::raft) struct MetadataSnapshotBuilder<S: StateMachine>(StateMachineStore<S>);
-
-impl<S: StateMachine> RaftSnapshotBuilder<TypeConfig<S>> for MetadataSnapshotBuilder<S> {
-    type SnapshotData = Option<ReceivedState<S>>;
-
-    async fn build_snapshot(&mut self) -> Result<Snapshot<S>, io::Error> {
-        Ok(Snapshot::<S> {
-            meta: self.0.snapshot_meta(),
-            snapshot: None,
-        })
-    }
-}
-
-impl<S: StateMachine> RaftStateMachine<TypeConfig<S>> for StateMachineStore<S> {
-    type SnapshotData = Option<ReceivedState<S>>;
-    type SnapshotBuilder = MetadataSnapshotBuilder<S>;
-
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok(self.with(|applied| (applied.last_applied, applied.membership.clone())))
+impl<S: StateMachine> Machine for StateMachineStore<S> {
+    fn snapshot_meta(&self) -> SnapshotMeta {
+        self.with(snapshot_meta)
     }
 
-    async fn apply<E>(&mut self, entries: E) -> Result<(), io::Error>
-    where
-        E: Stream<Item = Result<EntryResponder<TypeConfig<S>>, io::Error>> + Unpin + OptionalSend,
-    {
-        let mut entries = entries.ready_chunks(Limit::ApplyBatch.get());
-        while let Some(batch) = entries.next().await {
-            let batch = Limit::ApplyBatch
-                .take(batch)
-                .collect::<Result<Vec<_>, _>>()?;
-            let replies: Vec<_> = self.update(|applied| {
-                // A reply that nobody awaits is dropped at once: that of an append has the whole value.
-                let apply = |(entry, responder)| Some(applied.apply(&entry)).zip(responder);
-                batch.into_iter().filter_map(apply).collect()
-            })?;
-            for (reply, responder) in replies {
-                responder.send(reply);
-            }
+    fn apply(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        let replies: Vec<_> = self.update(|applied| {
+            // A reply that nobody awaits is dropped at once: that of an append has the whole value.
+            let apply = |(entry, responder)| Some(applied.apply(&entry)).zip(responder);
+            batch.into_iter().filter_map(apply).collect()
+        })?;
+        for (reply, responder) in replies {
+            responder.send(reply.map(|reply| Box::new(reply) as _));
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> MetadataSnapshotBuilder<S> {
-        MetadataSnapshotBuilder(self.clone())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Option<ReceivedState<S>>,
-    ) -> Result<(), io::Error> {
-        let ReceivedState {
-            state,
-            file,
-            is_hollow,
-        } = snapshot.ok_or_else(|| io::Error::other("a snapshot without its state"))?;
-        let name = file.as_ref().filter(|_| is_hollow).map(|file| file.name());
-        // Held until the state is replaced, so that no snapshot of the old one follows on disk. A shutdown waits for
-        // it, so no recovery takes over a hollow state.
-        let _lock = match file {
-            Some(file) => Some(file.finish().await.map_err(io::Error::other)?),
-            None => None,
+    fn begin_snapshot(&self) -> io::Result<(SnapshotMeta, Chunks)> {
+        let begun = self.update(|applied| {
+            (!applied.is_hollow).then(|| (snapshot_meta(applied), applied.state.begin_snapshot()))
+        });
+        let (meta, mut cursor) =
+            begun?.ok_or_else(|| io::Error::other("this replica is installing a snapshot"))?;
+        let store = self.clone();
+        let chunks = move |bytes| {
+            store
+                .update(|it| it.state.next_chunk(&mut cursor, bytes))
+                .ok()?
         };
-        let mut state = *state;
-        if let Some(name) = name {
-            state = self.restore_instead(state, name).await?;
-        }
-        self.replace_state(state, Some(meta)).await?;
-        self.update(|applied| applied.installed_snapshots += 1)
+        Ok((meta, Box::new(chunks)))
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<S>>, io::Error> {
-        let meta = self.snapshot_meta();
-        let has_any = meta.last_log_id.is_some();
-        Ok(has_any.then_some(Snapshot::<S> {
-            meta,
-            snapshot: None,
-        }))
+    fn end_snapshot(&self) {
+        // After a takeover this fails, which protects a snapshot that the new owner may have begun.
+        let _ = self.update(|applied| applied.state.end_snapshot());
     }
 }
 
@@ -344,30 +288,29 @@ mod tests {
 
     use super::*;
 
-    fn entry(index: u64) -> EntryOf<Shard> {
+    fn entry(index: u64) -> EntryOf {
         let command = Command::Put {
             key: Key::new("k").expect("legal"),
             value: Value::try_from(format!("{index}")).expect("legal"),
             condition: Condition::default(),
         };
-        EntryOf::<Shard> {
+        EntryOf {
             log_id: log_id(LogPosition { term: 1, index }),
-            payload: EntryPayload::Normal(Proposal(Arc::new(command))),
+            payload: EntryPayload::Normal(Proposal::new::<Shard>(Arc::new(command))),
         }
     }
 
-    async fn apply(machine: &mut StateMachineStore<Shard>, index: u64) -> Result<(), io::Error> {
-        let entries = [Ok((entry(index), None))];
-        machine.apply(futures_util::stream::iter(entries)).await
+    fn apply(machine: &StateMachineStore<Shard>, index: u64) -> Result<(), io::Error> {
+        machine.apply(vec![(entry(index), None)])
     }
 
-    #[tokio::test]
-    async fn takeover_applies_each_entry_exactly_once() {
-        let mut old = StateMachineStore::new(Shard::new(1));
-        apply(&mut old, 0).await.expect("applied");
+    #[test]
+    fn takeover_applies_each_entry_exactly_once() {
+        let old = StateMachineStore::new(Shard::new(1));
+        apply(&old, 0).expect("applied");
         let log = [entry(0), entry(1), entry(2)];
         let me = (ReplicaId::first(NodeId(7)), "here".to_owned());
-        let mut new = old.take_over(&log, me, |shard| shard.begin_epoch(2));
+        let new = old.take_over(&log, me, |shard| shard.begin_epoch(2));
         let writes = |machine: &StateMachineStore<Shard>| {
             machine.with(|applied| {
                 let listed = applied.state.list(&trandb_engine::ListQuery::new("", 9));
@@ -382,19 +325,19 @@ mod tests {
             meta.last_membership.voter_ids().collect::<Vec<_>>(),
             [ReplicaId::first(NodeId(7))]
         );
-        let late = apply(&mut old, 1).await;
+        let late = apply(&old, 1);
         assert!(late.is_err(), "it belongs to another replica now");
         assert_eq!(writes(&new), (2, 3));
-        apply(&mut new, 3).await.expect("applied");
+        apply(&new, 3).expect("applied");
         assert_eq!(writes(&new), (2, 4));
     }
 
-    #[tokio::test]
-    async fn stopped_replica_drops_its_snapshot_and_writes() {
-        let mut machine = StateMachineStore::new(Shard::new(1));
-        apply(&mut machine, 0).await.expect("applied");
+    #[test]
+    fn stopped_replica_drops_its_snapshot_and_writes() {
+        let machine = StateMachineStore::new(Shard::new(1));
+        apply(&machine, 0).expect("applied");
         let snapshot = machine.begin_snapshot().expect("of a replica that goes on");
-        apply(&mut machine, 1).await.expect("applied");
+        apply(&machine, 1).expect("applied");
         let kept =
             |machine: &StateMachineStore<Shard>| machine.with(|it| it.state.snapshot_bytes());
         assert!(kept(&machine) > 0, "the value before");
@@ -402,6 +345,6 @@ mod tests {
         assert_eq!(kept(&machine), 0, "though it is still being sent");
         drop(snapshot);
         assert!(machine.begin_snapshot().is_err());
-        assert!(apply(&mut machine, 2).await.is_err());
+        assert!(apply(&machine, 2).is_err());
     }
 }

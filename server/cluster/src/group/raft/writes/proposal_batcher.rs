@@ -4,7 +4,7 @@
 //! wait while a batch is in flight, and then form the next one. That adds no round trip: a follower gets its
 //! next entries only after it has acknowledged the previous ones.
 //!
-//! A batch whose commands all [may linger](StateMachine::may_linger) waits for another one, unless it is
+//! A batch whose commands all [may linger](crate::group::StateMachine::may_linger) waits for another one, unless it is
 //! [urgent](super::urgency).
 
 use std::{iter, sync::Arc, time::Duration};
@@ -20,12 +20,9 @@ use trandb_database::task;
 use trandb_engine::Limit;
 
 use super::urgency::Urgency;
-use crate::group::{
-    StateMachine,
-    raft::{
-        Raft,
-        types::{Proposal, TypeConfig},
-    },
+use crate::group::raft::{
+    Raft,
+    types::{Proposal, TypeConfig},
 };
 
 /// The longest wait for the batch in flight. A deposed leader may never learn its result, and must still
@@ -35,63 +32,57 @@ const IN_FLIGHT_WAIT_MAX: Duration = Duration::from_millis(20);
 /// The longest wait of a command that may linger.
 const LINGER_MAX: Duration = Duration::from_millis(10);
 
-type Responder<S> = oneshot::Sender<WriteResult<TypeConfig<S>>>;
-type Queued<S> = (Proposal<<S as StateMachine>::Command>, Responder<S>);
+type Responder = oneshot::Sender<WriteResult<TypeConfig>>;
+type Queued = (Proposal, Responder);
 
 /// The results of a batch, in the order of its proposals.
-type Results<S> = BoxStream<'static, Result<WriteResult<TypeConfig<S>>, Fatal<TypeConfig<S>>>>;
+type Results = BoxStream<'static, Result<WriteResult<TypeConfig>, Fatal<TypeConfig>>>;
 
 /// The destination of the batches: [`Raft`], or a test's double of it.
-pub(in crate::group::raft) trait BatchWriter<S: StateMachine>:
-    Send + Sync + 'static
-{
+pub(in crate::group::raft) trait BatchWriter: Send + Sync + 'static {
     /// Proposes a batch. Fails if the replica has stopped.
     fn write_batch(
         &self,
-        proposals: Vec<Proposal<S::Command>>,
-    ) -> impl Future<Output = Result<Results<S>, Fatal<TypeConfig<S>>>> + Send;
+        proposals: Vec<Proposal>,
+    ) -> impl Future<Output = Result<Results, Fatal<TypeConfig>>> + Send;
 }
 
-impl<S: StateMachine> BatchWriter<S> for Raft<S> {
+impl BatchWriter for Raft {
     fn write_batch(
         &self,
-        proposals: Vec<Proposal<S::Command>>,
-    ) -> impl Future<Output = Result<Results<S>, Fatal<TypeConfig<S>>>> + Send {
+        proposals: Vec<Proposal>,
+    ) -> impl Future<Output = Result<Results, Fatal<TypeConfig>>> + Send {
         self.client_write_many(proposals, openraft::raft::WriteOption::default())
     }
 }
 
 /// The queue of a replica's proposals.
-pub(in crate::group::raft) struct ProposalBatcher<S: StateMachine>(mpsc::Sender<Queued<S>>);
+pub(in crate::group::raft) struct ProposalBatcher(mpsc::Sender<Queued>);
 
-impl<S: StateMachine> ProposalBatcher<S> {
+impl ProposalBatcher {
     /// Creates a batcher with its task, which ends when the batcher is dropped.
-    pub(in crate::group::raft) fn spawn(raft: impl BatchWriter<S>, urgency: Arc<Urgency>) -> Self {
+    pub(in crate::group::raft) fn spawn(raft: impl BatchWriter, urgency: Arc<Urgency>) -> Self {
         let (sender, queue) = mpsc::channel(Limit::Proposals.get());
-        task::spawn(run::<S>(raft, queue, urgency));
+        task::spawn(run(raft, queue, urgency));
         Self(sender)
     }
 
     /// Proposes a command with the next batch. Returns `None` if the replica has stopped.
     pub(in crate::group::raft) async fn write(
         &self,
-        proposal: Proposal<S::Command>,
-    ) -> Option<WriteResult<TypeConfig<S>>> {
+        proposal: Proposal,
+    ) -> Option<WriteResult<TypeConfig>> {
         let (responder, result) = oneshot::channel();
         self.0.send((proposal, responder)).await.ok()?;
         result.await.ok()
     }
 }
 
-async fn run<S: StateMachine>(
-    raft: impl BatchWriter<S>,
-    mut queue: mpsc::Receiver<Queued<S>>,
-    urgency: Arc<Urgency>,
-) {
+async fn run(raft: impl BatchWriter, mut queue: mpsc::Receiver<Queued>, urgency: Arc<Urgency>) {
     while let Some(first) = queue.recv().await {
         let mut taken = vec![first];
-        if S::may_linger(&taken[0].0.0) {
-            linger::<S>(&mut taken, &mut queue, &urgency).await;
+        if taken[0].0.may_linger {
+            linger(&mut taken, &mut queue, &urgency).await;
         }
         // Requests that have arrived meanwhile join the batch.
         yield_now().await;
@@ -102,23 +93,19 @@ async fn run<S: StateMachine>(
         let Ok(results) = raft.write_batch(proposals).await else {
             return;
         };
-        let responded = task::spawn_boxed(Box::pin(respond::<S>(results, responders)));
+        let responded = task::spawn_boxed(Box::pin(respond(results, responders)));
         let _ = timeout(IN_FLIGHT_WAIT_MAX, responded).await;
     }
 }
 
 /// Takes proposals until one of them may not linger, or the time is over.
-async fn linger<S: StateMachine>(
-    taken: &mut Vec<Queued<S>>,
-    queue: &mut mpsc::Receiver<Queued<S>>,
-    urgency: &Urgency,
-) {
+async fn linger(taken: &mut Vec<Queued>, queue: &mut mpsc::Receiver<Queued>, urgency: &Urgency) {
     let raised = urgency.next_raise();
     let take = async {
         while !urgency.is_raised()
             && taken.len() < Limit::Proposals.get()
             && let Some(next) = queue.recv().await
-            && S::may_linger(&taken.push_mut(next).0.0)
+            && taken.push_mut(next).0.may_linger
         {}
     };
     tokio::select! {
@@ -129,7 +116,7 @@ async fn linger<S: StateMachine>(
     }
 }
 
-async fn respond<S: StateMachine>(mut results: Results<S>, responders: Vec<Responder<S>>) {
+async fn respond(mut results: Results, responders: Vec<Responder>) {
     for responder in responders {
         let Some(Ok(result)) = results.next().await else {
             return;
@@ -165,12 +152,13 @@ mod tests {
         batches: Mutex<Vec<Batch>>,
     }
 
-    impl BatchWriter<Shard> for Arc<ScriptedRaft> {
+    impl BatchWriter for Arc<ScriptedRaft> {
         async fn write_batch(
             &self,
-            proposals: Vec<Proposal<Command>>,
-        ) -> Result<Results<Shard>, Fatal<TypeConfig<Shard>>> {
-            let number = |proposal: &Proposal<Command>| proposal.0.time().expect("a number").0;
+            proposals: Vec<Proposal>,
+        ) -> Result<Results, Fatal<TypeConfig>> {
+            let number =
+                |proposal: &Proposal| proposal.command::<Shard>().time().expect("a number").0;
             let numbers: Vec<u64> = proposals.iter().map(number).collect();
             let mut batches = self.batches.lock().expect("no panic");
             let committed_at =
@@ -188,7 +176,7 @@ mod tests {
         }
     }
 
-    fn start(latencies: Vec<Duration>) -> (Arc<ScriptedRaft>, Arc<ProposalBatcher<Shard>>) {
+    fn start(latencies: Vec<Duration>) -> (Arc<ScriptedRaft>, Arc<ProposalBatcher>) {
         let batches = Mutex::default();
         let raft = Arc::new(ScriptedRaft { latencies, batches });
         (
@@ -198,10 +186,12 @@ mod tests {
     }
 
     /// Proposes `number`. Returns the index in its result, and the time of that result.
-    async fn write(batcher: Arc<ProposalBatcher<Shard>>, number: u64) -> Option<(u64, Instant)> {
+    async fn write(batcher: Arc<ProposalBatcher>, number: u64) -> Option<(u64, Instant)> {
         let now = LogTime(number);
         let command = Command::LogChanges { expires: now, now };
-        let written = batcher.write(Proposal(Arc::new(command))).await?;
+        let written = batcher
+            .write(Proposal::new::<Shard>(Arc::new(command)))
+            .await?;
         Some((written.expect("a leader").log_id.index(), Instant::now()))
     }
 
@@ -283,7 +273,7 @@ mod tests {
 
     /// Proposes a `Finalize`, and runs `then` after 3 ms. Returns the milliseconds until its batch, and the batch.
     async fn batch_of_finalize(
-        then: impl AsyncFnOnce(Arc<ProposalBatcher<Shard>>, &Urgency),
+        then: impl AsyncFnOnce(Arc<ProposalBatcher>, &Urgency),
     ) -> (u128, Vec<u64>) {
         let (raft, _) = start(vec![Duration::from_millis(1)]);
         let (urgency, began) = (Arc::<Urgency>::default(), Instant::now());
@@ -301,7 +291,10 @@ mod tests {
             sleep(Duration::from_millis(3)).await;
             then(Arc::clone(&batcher), &urgency).await;
         };
-        tokio::join!(batcher.write(Proposal(Arc::new(finalize))), later);
+        tokio::join!(
+            batcher.write(Proposal::new::<Shard>(Arc::new(finalize))),
+            later
+        );
         let (sent_at, numbers) = raft.batches.lock().expect("no panic").remove(0);
         ((sent_at - began).as_millis(), numbers)
     }

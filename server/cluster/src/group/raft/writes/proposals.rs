@@ -23,7 +23,8 @@ impl<S: StateMachine> Inner<S> {
         command: S::Command,
         deadline: Instant,
     ) -> Result<S::Reply, ProposeError> {
-        let bytes = S::command_bytes(&command);
+        let proposal = Proposal::new::<S>(Arc::new(command));
+        let bytes = proposal.bytes;
         if bytes > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes });
         }
@@ -32,7 +33,6 @@ impl<S: StateMachine> Inner<S> {
         }
         let reservation = ProposalReservation::try_reserve(&self.proposed_bytes, bytes);
         let _reservation = reservation.ok_or(ProposeError::Overloaded)?;
-        let proposal = Proposal(Arc::new(command));
         let traced_since = trandb_trace::is_recording().then(Instant::now);
         let written = timeout_at(deadline, self.proposals.write(proposal)).await;
         match written {
@@ -43,7 +43,8 @@ impl<S: StateMachine> Inner<S> {
                     trandb_trace::record(Stage::Queue, proposed..on_disk.start);
                     trandb_trace::record(Stage::Disk, on_disk);
                 }
-                Ok(written.response.expect("a command has a reply"))
+                let reply = written.response.and_then(|reply| reply.downcast().ok());
+                Ok(*reply.expect("a command has a reply of its state machine"))
             }
             Ok(Some(Err(ClientWriteError::ForwardToLeader(to)))) => Err(ProposeError::NotLeader {
                 leader: leader_address(to),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering::SeqCst};
 
 use openraft::raft::AppendEntriesRequest;
-use trandb_engine::Shard;
+use trandb_engine::{Command, Shard};
 
 use super::*;
 use crate::{
@@ -68,7 +68,7 @@ impl Follower {
         });
         handle_rpc(
             &self.0.inner,
-            encode(&RaftRequest::<Shard>::Append(heartbeat)),
+            encode(&RaftRequest::<Command>::Append(heartbeat)),
         )
         .await
         .unwrap();

@@ -19,7 +19,7 @@ use crate::{
 
 use super::*;
 
-fn chunk() -> RaftRequest<Shard> {
+fn chunk() -> RaftRequest<Command> {
     RaftRequest::SnapshotChunk(ChunkHeader {
         vote: VoteOf::new_committed(1, ReplicaId::first(NodeId(1))),
         meta: SnapshotMeta::default(),
@@ -30,13 +30,13 @@ fn chunk() -> RaftRequest<Shard> {
 #[test]
 fn trailing_bytes_are_split_from_the_request() {
     let body = Bytes::from([&encode(&chunk())[..], b"raw"].concat());
-    let (message, rest) = decode_prefix::<RaftRequest<Shard>>(&body).expect("a message");
+    let (message, rest) = decode_prefix::<RaftRequest<Command>>(&body).expect("a message");
     assert!(matches!(
         message,
         RaftRequest::SnapshotChunk(ChunkHeader { number: 3, .. })
     ));
     assert_eq!(rest, "raw");
-    assert!(decode::<RaftRequest<Shard>>(&body).is_none());
+    assert!(decode::<RaftRequest<Command>>(&body).is_none());
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn truncated_raft_request_is_rejected() {
     for length in 0..body.len() {
         let short = Bytes::copy_from_slice(&body[..length]);
         assert!(
-            decode_prefix::<RaftRequest<Shard>>(&short).is_none(),
+            decode_prefix::<RaftRequest<Command>>(&short).is_none(),
             "{length}"
         );
     }
@@ -54,11 +54,11 @@ fn truncated_raft_request_is_rejected() {
 proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        let _ = decode_prefix::<RaftRequest<Shard>>(&bytes.into());
+        let _ = decode_prefix::<RaftRequest<Command>>(&bytes.into());
     }
 }
 
-type Config = TypeConfig<Shard>;
+type Config = TypeConfig;
 
 fn replica(node: u64) -> ReplicaId {
     ReplicaId {
@@ -116,23 +116,25 @@ fn appends_keep_their_bytes() {
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Membership(joint_membership()),
-        EntryPayload::Normal(Proposal(command.into())),
+        EntryPayload::Normal(Proposal::new::<Shard>(command.into())),
     ];
     let request = AppendEntriesRequest::<Config> {
         vote: leader(),
         prev_log_id: Some(at(10)),
         entries: (11..)
             .zip(payloads)
-            .map(|(index, payload)| EntryOf::<Shard> {
+            .map(|(index, payload)| EntryOf {
                 log_id: at(index),
                 payload,
             })
             .collect(),
         leader_commit: Some(at(9)),
     };
-    let loaded = AppendRequest::new(&request).load::<Shard>().unwrap();
+    let loaded = AppendRequest::new::<Shard>(&request)
+        .load::<Shard>()
+        .unwrap();
     assert_recorded(
-        &RaftRequest::<Shard>::Append(AppendRequest::new(&loaded)),
+        &RaftRequest::<Command>::Append(AppendRequest::new::<Shard>(&loaded)),
         &recorded,
     );
     for (result, recorded) in [
@@ -146,7 +148,7 @@ fn appends_keep_their_bytes() {
         ),
         (Err(AppendError::HigherVote(candidate())), "03060108020300"),
     ] {
-        let response = assert_recorded(&AppendResponse::new::<Shard>(&result), recorded);
+        let response = assert_recorded(&AppendResponse::new(&result), recorded);
         assert_eq!(response.load(Some(at(10)), Some(at(13))), Some(result));
     }
 }
@@ -155,7 +157,7 @@ fn appends_keep_their_bytes() {
 fn votes_keep_their_bytes() {
     let plain = raft::VoteRequest::<Config>::new(candidate(), None);
     assert_recorded(
-        &RaftRequest::<Shard>::PreVote(VoteRequest::new(&plain)),
+        &RaftRequest::<Command>::PreVote(VoteRequest::new(&plain)),
         "020601080203000000",
     );
     let transfer = raft::VoteRequest::<Config> {
@@ -164,11 +166,10 @@ fn votes_keep_their_bytes() {
         leadership_transfer_from: Some(leader()),
     };
     assert_recorded(
-        &RaftRequest::<Shard>::Vote(VoteRequest::new(&transfer)),
+        &RaftRequest::<Command>::Vote(VoteRequest::new(&transfer)),
         "0106010802030001040a01",
     );
-    let received =
-        |request, term| VoteRequest::new::<Shard>(request).load::<Shard>(Some((replica(7), term)));
+    let received = |request, term| VoteRequest::new(request).load(Some((replica(7), term)));
     assert_eq!(received(&plain, 5), plain);
     assert_eq!(received(&transfer, 5), transfer);
     assert_eq!(received(&transfer, 4).leadership_transfer_from, None);
@@ -182,9 +183,9 @@ fn votes_keep_their_bytes() {
 #[test]
 fn transfers_keep_their_bytes() {
     let request = TransferLeaderRequest::<Config>::new(leader(), replica(8), Some(at(10)));
-    let loaded = TransferRequest::new(&request).load::<Shard>();
+    let loaded = TransferRequest::new(&request).load();
     assert_recorded(
-        &RaftRequest::<Shard>::TransferLeader(TransferRequest::new(&loaded)),
+        &RaftRequest::<Command>::TransferLeader(TransferRequest::new(&loaded)),
         "0305010702030108020301040a",
     );
     for (error, recorded) in [
@@ -222,11 +223,11 @@ fn snapshots_keep_their_bytes() {
         number: 3,
     };
     let request = assert_recorded(
-        &RaftRequest::<Shard>::SnapshotChunk(header.clone()),
+        &RaftRequest::<Command>::SnapshotChunk(header.clone()),
         "0505010702030101040d01040c020107020301080203030702030161080203016209020301630003",
     );
     assert!(matches!(request, RaftRequest::SnapshotChunk(decoded) if decoded == header));
-    assert_recorded(&RaftRequest::<Shard>::CanReceiveSnapshot, "04");
+    assert_recorded(&RaftRequest::<Command>::CanReceiveSnapshot, "04");
     assert_recorded(&ChunkResponse::Continue, "00");
     assert_recorded(&ChunkResponse::Finished(Vote(leader())), "01050107020301");
     assert_recorded(&ChunkResponse::Rejected, "02");

@@ -16,7 +16,7 @@ use crate::{
     group::{
         SlotState,
         raft::{
-            state::state_machine_store::StateMachineStore,
+            state::{any_machine::AnyMachine, state_machine_store::StateMachineStore},
             types::{Proposal, log_id},
         },
     },
@@ -34,10 +34,8 @@ struct Builder {
     on_disk: bool,
 }
 
-impl StoreBuilder<TypeConfig<Shard>, Log<Shard>, StateMachineStore<Shard>> for Builder {
-    async fn build(
-        &self,
-    ) -> Result<((), Log<Shard>, StateMachineStore<Shard>), StorageError<TypeConfig<Shard>>> {
+impl StoreBuilder<TypeConfig, Log, AnyMachine> for Builder {
+    async fn build(&self) -> Result<((), Log, AnyMachine), StorageError<TypeConfig>> {
         let log = Log::new(usize::MAX, usize::MAX);
         if self.on_disk {
             let directory = DataDir::on_disk(Arc::new(SimulatedDisk::new(1))).expect("empty");
@@ -46,13 +44,17 @@ impl StoreBuilder<TypeConfig<Shard>, Log<Shard>, StateMachineStore<Shard>> for B
                 ..JournalOptions::default()
             };
             let (journal, _) = Journal::open(&directory, options).expect("empty");
-            log.attach(Arc::new(GroupStore::new(
+            log.attach::<Shard>(Arc::new(GroupStore::new(
                 Arc::new(journal),
                 GroupId(1),
                 SlotState::UNUSED,
             )));
         }
-        Ok(((), log, StateMachineStore::new(Shard::new(1))))
+        Ok((
+            (),
+            log,
+            AnyMachine::new(StateMachineStore::new(Shard::new(1))),
+        ))
     }
 }
 
@@ -70,20 +72,20 @@ fn at(index: u64) -> LogId {
     log_id(LogPosition { term: 1, index })
 }
 
-fn entry(index: u64, value_bytes: usize) -> EntryOf<Shard> {
+fn entry(index: u64, value_bytes: usize) -> EntryOf {
     let command = Command::Put {
         key: Key::new("k").expect("legal"),
         value: Value::try_from(vec![0; value_bytes]).expect("legal"),
         condition: Condition::default(),
     };
-    EntryOf::<Shard> {
+    EntryOf {
         log_id: at(index),
-        payload: EntryPayload::Normal(Proposal(Arc::new(command))),
+        payload: EntryPayload::Normal(Proposal::new::<Shard>(Arc::new(command))),
     }
 }
 
 /// A log of entries with values of the given sizes, starting at index 0.
-async fn log(compact_at_bytes: usize, values: &[usize]) -> Log<Shard> {
+async fn log(compact_at_bytes: usize, values: &[usize]) -> Log {
     let pinned_bytes_max = 100_000;
     let mut log = Log::new(compact_at_bytes, pinned_bytes_max);
     let entries = (0..).zip(values).map(|(index, bytes)| entry(index, *bytes));
@@ -93,7 +95,7 @@ async fn log(compact_at_bytes: usize, values: &[usize]) -> Log<Shard> {
     log
 }
 
-fn indexes(entries: &[EntryOf<Shard>]) -> Vec<u64> {
+fn indexes(entries: &[EntryOf]) -> Vec<u64> {
     entries.iter().map(|entry| entry.log_id.index()).collect()
 }
 
@@ -169,7 +171,7 @@ async fn purge_retains_at_most_the_requested_bytes() {
     assert_eq!(log.plan_purge(0, 3, 0), Some(3));
 }
 
-fn is_purge_past(log: &Log<Shard>, index: u64) -> bool {
+fn is_purge_past(log: &Log, index: u64) -> bool {
     log.wait_purge_past(index).now_or_never().is_some()
 }
 
@@ -229,8 +231,7 @@ async fn default_log_keeps_48_mib_beyond_the_extra_bytes() {
     for (extra_mib, written_mib, is_kept) in
         [(0, 47, true), (0, 49, false), (5, 52, true), (5, 54, false)]
     {
-        let log: Log<Shard> =
-            Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max);
+        let log: Log = Log::new(settings.log_compact_at_bytes, settings.log_pinned_bytes_max);
         for index in 0..written_mib {
             log.replay_entry(entry(index, MIB)).expect("consecutive");
         }

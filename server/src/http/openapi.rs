@@ -1,16 +1,22 @@
-//! `GET /openapi.json`: the OpenAPI description of the interface.
+//! Generates `openapi.json`, the description of the interface. The server only sends that file, which keeps utoipa out
+//! of its build.
 //!
 //! utoipa generates operations, parameters and successful responses from the handlers. This module adds what
 //! they share: error responses, links, HEAD for every GET, and `X-Request-Id`.
 //!
 //! The contract tests compare every recorded response with the description.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs,
+};
 
 use serde_json::{Value, json};
 use trandb_common::{ErrorCode, Outcome, PROBLEM_CONTENT_TYPE, Reason, limits::VALUE_BYTES_MAX};
 use trandb_security::Audience;
 use utoipa::OpenApi;
+
+use super::routes::{Operations, audience, error_codes};
 
 /// The general part of the description.
 #[derive(OpenApi)]
@@ -91,15 +97,28 @@ const UUID: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$";
 /// A version as a strong entity tag.
 const ETAG: &str = "^\"[!#-~]+\"$";
 
-/// Completes the description that the handlers have generated. `error_codes` gets a path and a method.
-pub fn document(
-    operations: utoipa::openapi::OpenApi,
-    error_codes: fn(&str, &str) -> &'static [ErrorCode],
-    audience: fn(&str) -> Audience,
-) -> Value {
-    // The document is constant text: serialization cannot fail.
-    let generated = ApiDoc::openapi().merge_from(operations);
-    let mut document = serde_json::to_value(generated).unwrap_or_default();
+#[test]
+fn file_matches_the_handlers() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/openapi.json");
+    let mut document = document();
+    document.sort_all_objects();
+    let text = format!("{document:#}\n");
+    if env::var_os("TRANDB_RECORD").is_some() {
+        fs::write(path, &text).expect("a writable file");
+    }
+    assert!(
+        fs::read_to_string(path)
+            .expect("the file")
+            .lines()
+            .eq(text.lines()),
+        "the interface has changed: run this test with TRANDB_RECORD=1, and review the difference"
+    );
+}
+
+/// Completes the description that the handlers have generated.
+fn document() -> Value {
+    let generated = ApiDoc::openapi().merge_from(Operations::openapi());
+    let mut document = serde_json::to_value(generated).expect("constant text");
     for (name, path) in named_members(&mut document, "paths") {
         for (method, operation) in path.as_object_mut().into_iter().flatten() {
             let mut errors = error_codes(name, method).to_vec();
