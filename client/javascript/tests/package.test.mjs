@@ -30,15 +30,15 @@ for (const source of [archive, gitUrl]) {
     const [folder, { url }] = await Promise.all([temporaryFolder(t), start(t)]);
     const cwd = join(folder, "user");
     await mkdir(cwd);
-    await writeFile(join(cwd, "package.json"), '{"type":"module"}');
+    await writeFile(join(cwd, "package.json"), "{}");
     const flags = ["--allow-git=root", "--offline", "--no-audit", "--no-fund", "--cache", join(folder, "cache")];
     await run("npm", ["install", ...flags, await source(folder)], { cwd });
 
-    const [example] = await codeBlocks("README.md");
+    const [example] = await codeBlocks("client/javascript/README.md");
     assert.equal(example.split("\n").filter(Boolean).length, 5);
-    await writeFile(join(cwd, "main.js"), example.replace("127.0.0.1:8080", new URL(url).host));
-    assert.equal(await run(process.execPath, ["main.js"], { cwd }), "Ada Lovelace\n");
-    assert.equal(await run("deno", ["run", "--allow-net=127.0.0.1", "main.js"], { cwd }), "Ada Lovelace\n");
+    await writeFile(join(cwd, "main.mjs"), example.replace("127.0.0.1:8080", new URL(url).host));
+    assert.equal(await run(process.execPath, ["main.mjs"], { cwd }), "Ada Lovelace\n");
+    assert.equal(await run("deno", ["run", "--allow-net=127.0.0.1", "main.mjs"], { cwd }), "Ada Lovelace\n");
 
     const typed = `import { Client } from "trandb";
       export const sum: bigint = await new Client("").add("n");

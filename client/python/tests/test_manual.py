@@ -167,7 +167,6 @@ def mistakes(db: Client) -> None:
 """
     (tmp_path / "user.py").write_text(RECIPES + mistakes)
     examples = {"manual": MANUAL, "package": code_blocks("client/python/README.md")}
-    examples["readme"] = code_blocks("README.md")
     for name, blocks in examples.items():
         (tmp_path / f"{name}.py").write_text("\n".join(blocks))
     cache = f"{sys.prefix}/mypy"

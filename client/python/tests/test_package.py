@@ -47,7 +47,6 @@ def test_the_installed_package_runs_the_readme(server, tmp_path, monkeypatch, so
     pins = PACKAGE / "requirements.txt"
     install = [sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-compile"]
     run(*install, "--disable-pip-version-check", "--constraint", pins, source(tmp_path / "source"))
-    (example,) = code_blocks("README.md")
-    assert len([line for line in example.splitlines() if line]) == 5 and "127.0.0.1:8080" in example
-    example = example.replace("127.0.0.1:8080", server.url.removeprefix("http://"))
-    assert run(python, "-c", example, cwd=tmp_path) == "Ada\n"
+    (example,) = code_blocks("client/python/README.md")
+    monkeypatch.setenv("TRANDB_ENDPOINT", server.url)
+    assert run(python, "-c", f"{example}\nprint(trandb.Client().count())", cwd=tmp_path) == "2\n"

@@ -5,13 +5,14 @@ mod scripts;
 mod snippets;
 
 use std::{
+    collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
 use trandb_integration_tests::process::ServerProcess;
-use trandb_processes::{command_without_trandb_variables, free_address, profile_dir};
+use trandb_processes::{command_without_trandb_variables, free_address, free_port, profile_dir};
 
 /// The server's address in the pages.
 const ADDRESS: &str = "127.0.0.1:8080";
@@ -106,15 +107,59 @@ fn blocks(markdown: &str) -> Vec<(String, String)> {
     blocks
 }
 
+/// The examples of the README with a single server, and those with a cluster.
+fn readme_parts() -> [String; 2] {
+    let page = read_page("README.md");
+    let (single, cluster) = page.split_once("## Kill the leader").expect("a heading");
+    [single, cluster].map(str::to_owned)
+}
+
 #[test]
 fn readme_commands_print_what_it_says() {
-    let examples = examples(&read_page("README.md"));
-    assert!(examples.len() > 8, "{examples:?}");
+    let [single, _] = readme_parts();
+    let first_read = single
+        .lines()
+        .position(|line| line.starts_with("$ curl http"));
+    assert!(first_read.is_some_and(|index| index < 29));
+    let examples = examples(&single);
+    assert!(examples.len() > 4, "{examples:?}");
     let (server, folder) = (
         ServerProcess::start(&[]),
         tempfile::tempdir().expect("a folder"),
     );
     check(&examples, &server.address().to_string(), folder.path());
+}
+
+#[test]
+#[ignore = "slow: just check"]
+fn readme_cluster_loses_its_leader_and_passes() {
+    let [_, cluster] = readme_parts();
+    let mut examples = examples(&with_free_node_ports(&cluster));
+    let verify = examples
+        .iter_mut()
+        .find(|it| it.command.starts_with("trandb verify"));
+    let verify = verify.expect("an example");
+    // The counts are those of one run. A loaded machine needs a lower rate to reach a verdict.
+    let texts: Vec<&str> = verify.output.split(|c: char| c.is_ascii_digit()).collect();
+    verify.output = texts.join("…").replace("…,…", "…");
+    verify.command += " --rate 200 && trandb cluster status | grep -c SILENT";
+    verify.output += "\n1";
+    let folder = tempfile::tempdir().expect("a folder");
+    check(&examples, "127.0.0.1:1", folder.path());
+}
+
+/// Gives other hundreds to the ports of three nodes, which the pages compute: 8110 and 8111 up to 8130 and 8131.
+fn with_free_node_ports(page: &str) -> String {
+    let mut free = BTreeSet::new();
+    let hundreds = loop {
+        let port = free_port();
+        free.insert(port);
+        let is_free = |rest| free.contains(&(port / 100 * 100 + rest));
+        if [10, 11, 20, 21, 30, 31].into_iter().all(is_free) {
+            break port / 100;
+        }
+    };
+    page.replace("127.0.0.1:81", &format!("127.0.0.1:{hundreds}"))
 }
 
 #[test]
@@ -229,6 +274,7 @@ fn building_commands_print_what_they_say() {
 
 /// Only the first line is compared: on a loaded machine, a short run may reach no verdict.
 #[test]
+#[ignore = "slow: just check"]
 fn verify_command_announces_what_it_says() {
     let mut examples = examples(&read_page("docs/operating/verify.md"));
     let first = examples.first_mut().expect("an example");
@@ -241,15 +287,11 @@ fn verify_command_announces_what_it_says() {
 
 /// The tutorial starts and ends its own servers.
 #[test]
+#[ignore = "slow: just check"]
 fn tutorial_commands_print_what_it_says() {
-    let ports = [8080, 8081, 8090, 8091, 8100, 8101].map(|port| (port, free_address().to_string()));
-    let page = ports
-        .iter()
-        .fold(read_page("docs/start/tutorial.md"), |page, (port, free)| {
-            page.replace(&format!("127.0.0.1:{port}"), free)
-        });
+    let page = with_free_node_ports(&read_page("docs/start/tutorial.md"));
     let examples = examples(&page);
-    assert!(examples.len() > 30, "{examples:?}");
+    assert!(examples.len() > 25, "{examples:?}");
     let folder = tempfile::tempdir().expect("a folder");
-    check(&examples, &ports[0].1, folder.path());
+    check(&examples, &free_address().to_string(), folder.path());
 }
