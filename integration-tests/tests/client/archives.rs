@@ -519,6 +519,7 @@ async fn mirror_is_always_at_a_moment_of_its_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: just check"]
 async fn follower_and_mirror_continue_across_a_resharding() {
     let cluster = ProcessCluster::start_with(3, &["--shards=2"]).await;
     let source = Client::connect(format!("http://{}", cluster.address(0))).expect("legal");

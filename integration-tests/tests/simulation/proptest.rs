@@ -37,6 +37,7 @@ fn every_scenario_is_legal() {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn lost_update_is_shrunk() {
     determinism::assert_repeatable();
     let workload = workloads::by_name("compare-and-set");

@@ -36,6 +36,7 @@ const RANKS: &[(&str, u32)] = &[
     ("trandb-testcontainers", 3),
     ("trandb-security", 4),
     ("trandb-cluster-tests", 4),
+    ("trandb-unit-tests", 4),
     ("trandb-simulation", 4),
     ("trandb-cli", 4),
     ("trandb-http", 5),

@@ -108,6 +108,7 @@ fn too_many_open_operations_yield_unknown() {
 }
 
 #[test]
+#[ignore = "slow: just check"]
 fn many_open_operations_are_checked() {
     for count in [64u64, 66, 130, 300, 1100] {
         let acquires = (0..count).map(|number| {

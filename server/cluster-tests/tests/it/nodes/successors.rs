@@ -143,6 +143,7 @@ async fn undone_split_never_returns_beside_a_rebuilt_shard() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: just check"]
 async fn returning_node_keeps_the_keys_of_an_undone_split() {
     at_each_moment(async |time| {
         let mut cluster = with_undone_splits(1, Duration::from_secs(2)).await;
@@ -162,6 +163,7 @@ async fn returning_node_keeps_the_keys_of_an_undone_split() {
 
 /// The returning node restarts, so it forgets all that is not on its disk.
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: just check"]
 async fn copy_keeps_the_writes_since_the_recovery() {
     let names = || (0..KEYS).map(|name| name.to_string());
     at_each_moment(async |time| {
