@@ -84,7 +84,7 @@ def test_every_node_charts_the_cluster(servers, page):
     page.get_by_role("button", name="Whole cluster").click()
     n3.process.send_signal(signal.SIGSTOP)
     os.waitpid(n3.process.pid, os.WUNTRACED)
-    expect(page.locator("#lacking")).to_have_text("Node n3 is not included.")
+    expect(page.locator("#lacking")).to_have_text("Node n3 reports no traffic figures.")
 
 
 def test_charts_get_the_traffic_that_a_slow_node_reports_later(servers, page):

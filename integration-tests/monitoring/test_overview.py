@@ -97,12 +97,25 @@ def test_outage_has_one_finding_whose_remedy_works(servers, page):
     expect(page.locator("#verdict h2")).to_have_text("Nodes n2 and n3 do not respond.")
     assert page.locator("#verdict p").all_inner_texts() == [
         "No shard has a majority, so reads and writes fail. Start the nodes again, or repair the network. "
-        "Only if they are gone for good, run trandb cluster recover, which can lose writes."
+        "Only if they are gone for good, run trandb cluster recover n2 n3, which can lose writes."
     ]
     assert "claim" not in page.locator("main").inner_text().lower()
     n2.process = servers.spawn(*n2.process.args)
     servers.restart(n3)
     verdict(page).to_contain_text("All is well.")
+
+
+def test_node_that_waits_for_a_lost_shard_advises_no_removal(servers, page):
+    def with_a_lost_shard(route):
+        cluster = route.fetch().json()
+        cluster["members"] += [{**cluster["members"][0], "name": f"n{node}", "node": node, "state": "dead"} for node in (4, 5)]
+        cluster["groups"][-1] |= {"role": "learner", "leader": None, "voters": []}
+        route.fulfill(json=cluster)
+
+    page.route("**/cluster", with_a_lost_shard)
+    page.goto(servers.cluster()[0].url)
+    verdict(page).to_contain_text(re.compile("^Nodes n4 and n5 do not respond.Shard 3 has no majority.*cluster recover n4 n5"))
+    page.unroute_all(behavior="ignoreErrors")
 
 
 def key_held_by(node):

@@ -290,6 +290,7 @@ mod tests {
     #[test]
     fn equivalents_of_foreign_commands_are_understood() {
         for (_, line) in help::EQUIVALENTS {
+            let line = line.replace(['[', ']'], "").replace("AMOUNT", "1");
             let words = ["trandb"].into_iter().chain(line.split(' '));
             if let Err(error) = Arguments::try_parse_from(words) {
                 panic!("{line}: {error}");

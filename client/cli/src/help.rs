@@ -25,20 +25,21 @@ const GROUPS: [(&str, &str); 7] = [
 ];
 
 /// Commands of Redis and etcd, in any case, each with the command line that takes their place.
-pub(crate) const EQUIVALENTS: [(&str, &str); 15] = [
+pub(crate) const EQUIVALENTS: [(&str, &str); 13] = [
     ("get exists", "get KEY"),
     ("mget", "get-many KEY1 KEY2"),
-    ("set put", "put KEY VALUE"),
-    ("setex", "put --ttl 60s KEY VALUE"),
-    ("setnx", "put --if-absent KEY VALUE"),
+    (
+        "set setex setnx put",
+        "put [--ttl 60s] [--if-absent] KEY VALUE",
+    ),
     ("mset multi", "txn"),
     ("del unlink", "delete KEY"),
     ("expire pexpire", "ttl KEY 60s"),
     ("ttl pttl", "ttl KEY"),
     ("persist", "ttl KEY --remove"),
-    ("incr incrby", "add KEY 1"),
-    ("decr decrby", "add KEY -1"),
-    ("keys scan", "list PREFIX"),
+    ("incr incrby", "add KEY AMOUNT"),
+    ("decr decrby", "add KEY -AMOUNT"),
+    ("keys scan", "list PREFIX_WITHOUT_WILDCARDS"),
     ("dbsize", "count"),
     ("lease", "session open --ttl 60s"),
 ];

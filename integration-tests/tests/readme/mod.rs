@@ -137,7 +137,7 @@ fn readme_cluster_loses_its_leader_and_passes() {
     let mut examples = examples(&with_free_node_ports(&cluster));
     let verify = examples
         .iter_mut()
-        .find(|it| it.command.starts_with("trandb verify"));
+        .find(|it| it.command.contains("trandb verify"));
     let verify = verify.expect("an example");
     // The counts are those of one run. A loaded machine needs a lower rate to reach a verdict.
     let texts: Vec<&str> = verify.output.split(|c: char| c.is_ascii_digit()).collect();

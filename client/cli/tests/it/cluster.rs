@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use trandb_common::wire::cluster::{
-    ClusterOverview, ClusterReport, ClusterStatus, MemberState, NodeProblem,
+    ClusterOverview, ClusterReport, ClusterStatus, MemberState, NodeProblem, ReplicaRole,
 };
 
 use crate::{
@@ -63,7 +63,7 @@ shard 0  n1         2  n1      -       well
     );
     let stderr = ran.fails_with(5);
     assert!(
-        stderr.contains("`trandb cluster recover --help`"),
+        stderr.contains("`trandb cluster recover NAME...`"),
         "{stderr}"
     );
 }
@@ -280,4 +280,27 @@ fn empty_shards_need_both_confirmations() {
     trandb_at(&fake.url(), &[&recover[..], &["--yes"]].concat());
     let sent = "POST /cluster/recover dead=n1&allow_empty=3&allow_empty=0";
     assert_eq!(fake.requests().last().map(String::as_str), Some(sent));
+}
+
+#[test]
+fn node_outside_a_leaderless_shard_counts_all_missing_nodes() {
+    use MemberState::{Dead, Up};
+    let fake = Fake::start();
+    for (role, voters, fourth, is_lost) in [
+        (ReplicaRole::Learner, vec![], Dead, true),
+        (ReplicaRole::None, vec![1, 2, 3], Dead, true),
+        (ReplicaRole::None, vec![1, 2, 3], Up, false),
+        (ReplicaRole::Follower, vec![1, 2, 3], Dead, false),
+    ] {
+        let mut status = cluster_of(&[Up, Up, Up, fourth, Dead]);
+        let mut moved = status.groups[0].clone();
+        (moved.shard, moved.role, moved.leader) = (Some(1), role, None);
+        (moved.voters, status.groups[0].voters) = (voters, vec![1, 2, 3]);
+        status.groups.push(moved);
+        fake.set_cluster(status);
+        let stderr = trandb_at(&fake.url(), &["cluster", "status"]).fails_with(5);
+        let cause = "n4, n5 are down or cut off, so there is no majority for shard 1";
+        assert_eq!(stderr.contains(cause), is_lost, "{stderr}");
+        assert_eq!(stderr.contains("cluster remove"), !is_lost, "{stderr}");
+    }
 }

@@ -42,12 +42,15 @@ fn short_help_names_every_command_on_one_screen() {
 fn commands_of_redis_and_etcd_get_their_equivalent() {
     let url = no_server();
     for (line, tip) in [
-        ("set a 1", "use `trandb put KEY VALUE`"),
+        (
+            "set a 1",
+            "use `trandb put [--ttl 60s] [--if-absent] KEY VALUE`",
+        ),
         ("del a", "use `trandb delete KEY`"),
         ("expire a 10", "use `trandb ttl KEY 60s`"),
         ("TTL a", "use `trandb ttl KEY`"),
-        ("incr a", "use `trandb add KEY 1`"),
-        ("keys a*", "use `trandb list PREFIX`"),
+        ("incr a", "use `trandb add KEY AMOUNT`"),
+        ("keys a*", "use `trandb list PREFIX_WITHOUT_WILDCARDS`"),
         ("delte a", "'delete'"),
     ] {
         let words: Vec<_> = line.split(' ').collect();

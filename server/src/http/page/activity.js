@@ -54,7 +54,7 @@ export async function readActivity(options) {
 export function showScope(cluster) {
   const lacking = cluster.members.filter(({ node }) => node !== cluster.node && !peerReads.has(node));
   byId("scope").hidden = cluster.members.length < 2;
-  byId("lacking").textContent = lacking.length > 0 ? `${subject("Node", namesOf(lacking), "is", "are")} not included.` : "";
+  byId("lacking").textContent = lacking.length > 0 ? `${subject("Node", namesOf(lacking), "reports", "report")} no traffic figures.` : "";
 }
 
 export function showTraffic() {

@@ -88,7 +88,11 @@ function missingNodes(cluster, scrape, shards, peers) {
   const down = [...cluster.members, ...(cluster.removed ?? [])].filter(({ node, state }) => state !== "up" && node !== cluster.node && !peers.has(node));
   // The votes decide: a leader that is gone still counts as active for a moment.
   const isDown = (voter) => down.some(({ node }) => node === voter);
-  const lost = cluster.groups.filter(({ voters }) => voters.length > 0 && 2 * voters.filter(isDown).length >= voters.length);
+  // Without a leader, only a voter knows the voters: the map may have moved a shard that cannot follow it.
+  const isGuess = ({ leader, role }) => leader === null && ["none", "learner"].includes(role);
+  const lost = cluster.groups
+    .map((group) => (isGuess(group) ? { ...group, voters: down.map(({ node }) => node), size: cluster.replicas } : group))
+    .filter(({ voters, size = voters.length }) => voters.length > 0 && 2 * voters.filter(isDown).length >= size);
   // A removed node matters only while a majority needs it.
   const named = down.filter((member) => cluster.members.includes(member) || lost.some(({ voters }) => voters.includes(member.node)));
   if (named.length === 0) {
@@ -107,7 +111,7 @@ function missingNodes(cluster, scrape, shards, peers) {
   const effect = lostShards.length === 0 ? "The member list has no majority, so no node can join or be removed."
     : lostShards.length === shards.length ? "No shard has a majority, so reads and writes fail."
     : `${aboutShards(lostShards, "has", "have")} no majority, so reads and writes of some keys fail.`;
-  const recovery = "run `trandb cluster recover`, which can lose writes";
+  const recovery = `run \`trandb cluster recover ${namesOf(named).join(" ")}\`, which can lose writes`;
   // A node without a data directory restarts as a new node, and cannot restore a majority.
   const remedy = scrape.value("log_bytes") === undefined
     ? `Check the network. A node without \`--data-dir\` loses its data when it ends. In that case ${recovery}, and then start ${theNodes} again.`

@@ -18,6 +18,7 @@ use trandb_client::{
     },
 };
 
+pub(crate) use self::outage::copies;
 use self::outage::{RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject};
 use super::claim;
 use crate::{
@@ -143,15 +144,6 @@ fn describe(overview: &ClusterOverview, claims: &[Claim]) -> String {
     let (members, groups) = (members_table(overview), groups_table(overview));
     let (summary, problems) = (summary(overview), problems(overview));
     format!("{summary}\n\n{members}\n{groups}{claims}{problems}")
-}
-
-/// The number of replicas of a shard.
-pub(crate) fn copies(status: &ClusterStatus) -> usize {
-    let shards = status.groups.iter().filter(|group| group.shard.is_some());
-    let copies = shards
-        .filter(|group| !group.changing)
-        .map(|group| group.voters.len());
-    copies.max().unwrap_or(0)
 }
 
 /// The number of shards that a node knows of.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use trandb_client::cluster::{ClusterStatus, MemberState, MemberStatus};
+use trandb_client::cluster::{ClusterStatus, MemberState, MemberStatus, ReplicaRole};
 
 use crate::io::words::listed;
 
@@ -13,8 +13,8 @@ pub(crate) const RESTART_OR_REMOVE: &str = "Restart or replace the node, or repa
     To go on without it: `trandb cluster remove NAME`.";
 
 /// The remedy for a lost majority. No node can join or be removed while the members group lacks its majority.
-pub(crate) const RESTART_OR_RECOVER: &str = "Restart the missing nodes, or repair the network. \
-    Only if their data is lost: `trandb cluster recover --help`.";
+pub(crate) const RESTART_OR_RECOVER: &str = "Repair the network, or restart the missing nodes with their --data-dir. \
+    If their data is lost, as it is without that flag: `trandb cluster recover NAME...`.";
 
 /// Describes the voters whose absence leaves groups without a majority. Returns `None` if every group has a majority.
 ///
@@ -33,14 +33,22 @@ pub(crate) fn lost_majority(
     };
     let (mut lost, mut names) = (Vec::new(), BTreeSet::new());
     for group in &status.groups {
-        let mut missing = group.voters.clone();
+        // Without a leader, only a voter knows the voters: the map may have moved a shard that cannot follow it.
+        let is_guess = group.leader.is_none()
+            && matches!(group.role, ReplicaRole::None | ReplicaRole::Learner);
+        let all = status.members.iter().chain(removed).map(|it| it.node);
+        let (mut missing, voters) = if is_guess {
+            (all.collect(), copies(status))
+        } else {
+            (group.voters.clone(), group.voters.len())
+        };
         missing.retain(|node| match member(*node).map(|it| it.state) {
             Some(MemberState::Up) => false,
             Some(MemberState::Silent | MemberState::Dead) => !responds(*node),
             // A restarted node counts as left until it has caught up, but it votes.
             Some(MemberState::Left) | None => !responds(*node) && group.leader.is_none(),
         });
-        if 2 * missing.len() >= group.voters.len().max(1) {
+        if 2 * missing.len() >= voters.max(1) {
             let name = |node| member(node).map_or(format!("node {node}"), |it| it.name.clone());
             names.extend(missing.into_iter().map(name));
             lost.push(group_name(group.shard));
@@ -55,6 +63,15 @@ pub(crate) fn lost_majority(
     Some(format!(
         "{nodes} down or cut off, so there is no majority for {groups}"
     ))
+}
+
+/// The number of replicas of a shard.
+pub(crate) fn copies(status: &ClusterStatus) -> usize {
+    let shards = status.groups.iter().filter(|group| group.shard.is_some());
+    let copies = shards
+        .filter(|group| !group.changing)
+        .map(|group| group.voters.len());
+    copies.max().unwrap_or(0)
 }
 
 /// Formats "n1 is" or "n1, n2 are".

@@ -32,7 +32,8 @@ const NO_MAJORITY: Check = Check::problem("no_leader", RESTART_OR_RECOVER);
 const NODE_DOWN: Check = Check::problem("node_down", RESTART_OR_REMOVE);
 const NODE_UNREACHABLE: Check = Check::warning(
     "node_unreachable",
-    "To examine every node, name an address of each in --endpoint, or check their --advertise.",
+    "Its disk space, memory and settings are unchecked. Name an address of each node in --endpoint, or check their \
+     --advertise.",
 );
 const NODE_CUT_OFF: Check = Check::problem(
     "node_cut_off",

@@ -244,7 +244,7 @@ fn lost_majority_is_one_problem_whose_effects_share_its_remedy() {
         report.to_string(),
         "\
 PROBLEM  n2, n3 are down or cut off, so there is no majority for the cluster
-         Restart the missing nodes, or repair the network. Only if their data is lost: `trandb cluster recover --help`.
+         Repair the network, or restart the missing nodes with their --data-dir. If their data is lost, as it is without that flag: `trandb cluster recover NAME...`.
 
 1 node examined: 1 problem, 0 warnings
 "
