@@ -228,6 +228,9 @@ pub const FORWARD_WINDOW_BYTES: usize = 9 * 1024 * 1024;
 
 // Members.
 
+/// Time in which a member must answer a roll call.
+pub(crate) const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// Time for a node to answer a request to itself, such as a probe.
 pub const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -440,7 +440,7 @@ impl Node {
     pub async fn stop(&self, deadline: Instant) {
         self.lifecycle.enter(Phase::Stopping);
         if let Some(groups) = self.groups() {
-            let left = handover::leave(groups, &self.peers, deadline);
+            let left = handover::leave(groups, &self.peers);
             let _ = timeout_at(deadline, left).await;
         }
         // Not earlier: the new leaders need this node's votes to be elected.

@@ -84,7 +84,7 @@ impl Node {
     /// Writes this node's leave to the map, as a late message of its earlier process does.
     pub async fn announce_leave(&self) {
         let groups = self.groups().expect("a member");
-        handover::announce_leave(groups, &self.peers, Instant::now() + TIMEOUT).await;
+        handover::announce_leave(groups, &self.peers).await;
     }
 
     /// Recovers only the members group, like a command that is interrupted. That group must have no active leader.

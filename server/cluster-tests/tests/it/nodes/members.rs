@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroU8, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use trandb_common::wire::cluster::MemberState;
 use trandb_storage::Fsync;
 
@@ -59,6 +59,48 @@ async fn stopped_node_hands_over_and_keeps_its_shards() {
 
         cluster.start(stopped);
         within(10, "it is back", || cluster.member(2, stopped) == before).await;
+    }
+}
+
+/// Crashes machines, or cuts them off, which closes no connection.
+fn lose(cluster: &mut Cluster, machines: &[usize], is_silent: bool) {
+    if is_silent {
+        cluster.network.isolate(machines);
+    } else {
+        cluster.crash(machines);
+    }
+}
+
+/// The stopping node may win the election, lose it, or have no vote.
+#[tokio::test(start_paused = true)]
+async fn node_leaves_just_after_the_loss_of_the_members_leader() {
+    for is_silent in [false, true] {
+        for (nodes, stopped, witness) in [(3, 1, 2), (3, 2, 1), (4, 3, 1)] {
+            let mut cluster = Cluster::new(nodes).run().await;
+            lose(&mut cluster, &[0], is_silent);
+            cluster.stop(stopped).await;
+            let what = format!("node {stopped} of {nodes} has left, silent leader: {is_silent}");
+            let has_left = || cluster.member(witness, stopped).state == MemberState::Left;
+            within(2, &what, has_left).await;
+        }
+    }
+}
+
+/// A silent leader costs a second for the request. Silent nodes cost another second when the connections close.
+#[tokio::test(start_paused = true)]
+async fn stop_without_a_majority_waits_for_no_election() {
+    for (stopped, lost, is_silent, limit_ms) in [
+        (2, [0, 1], false, 1_000),
+        (2, [0, 1], true, 2_400),
+        (0, [1, 2], true, 1_400),
+    ] {
+        let mut cluster = Cluster::new(3).run().await;
+        lose(&mut cluster, &lost, is_silent);
+        sleep(Duration::from_millis(1_500)).await;
+        let start = Instant::now();
+        cluster.stop(stopped).await;
+        let took_ms = start.elapsed().as_millis();
+        assert!(took_ms <= limit_ms, "{took_ms} ms, silent: {is_silent}");
     }
 }
 

@@ -22,7 +22,7 @@ use crate::{
     group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
     ids::{Epoch, NodeId},
     limits::REPLICA_BYTES,
-    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT},
+    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT, ROLL_CALL_TIMEOUT},
     node::{
         health::peer_health::PeerHealth,
         names::node_name,
@@ -37,9 +37,6 @@ use crate::{
 
 /// Time between two checks whether another node leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Time in which a member must answer a roll call.
-const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Runs operator commands, here or at the leader of the group that they concern.
 #[derive(Clone)]

@@ -1,19 +1,25 @@
 //! Leaves the cluster when the node stops: other voters take over its leaderships. Announces its return.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, future::ready, pin::pin, time::Duration};
 
+use futures_util::{
+    StreamExt as _,
+    future::{Either, select},
+    stream::FuturesUnordered,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     cluster_map::{MapCommand, Member, MemberState},
     group::{Group as _, ProposeError, RaftGroup, Role, StateMachine},
     ids::NodeId,
-    limits::{DRAIN_TIMEOUT, HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT},
+    limits::{HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT, ROLL_CALL_TIMEOUT},
     node::{
         peer_request::{self, PeerRequest},
         replicas::groups::Groups,
     },
     peer::Peers,
+    transport::Transport as _,
 };
 
 /// Time between two checks whether another node leads.
@@ -23,30 +29,79 @@ const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// forwarding requests to it.
 const FOLLOW_AFTER_HANDOVER: Duration = Duration::from_millis(200);
 
+/// Time for writing the leave to the cluster map. It includes an election after the loss of a silent leader.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for the leave and the handover together.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Announces that this node leaves, and hands over its leaderships.
-pub(crate) async fn leave(groups: &Groups, peers: &Peers, deadline: Instant) {
+pub(crate) async fn leave(groups: &Groups, peers: &Peers) {
+    let start = Instant::now();
+    // The node leaves in any case.
+    let _ = timeout(LEAVE_TIMEOUT, announce_leave(groups, peers)).await;
     let has_led = groups.replicas().any(|replica| replica.is_leader());
-    announce_leave(groups, peers, deadline).await;
-    let handed_over = timeout(HANDOVER_TIMEOUT, hand_over_leadership(groups)).await;
+    let time_left = HANDOVER_TIMEOUT.min(STOP_TIMEOUT.saturating_sub(start.elapsed()));
+    let handed_over = timeout(time_left, hand_over_leadership(groups)).await;
     if has_led && handed_over.is_ok() {
         sleep(FOLLOW_AFTER_HANDOVER).await;
     }
 }
 
-/// Writes to the cluster map that this node leaves, so that the others need not detect it. Does
-/// nothing without a leader of the members group.
-pub(crate) async fn announce_leave(groups: &Groups, peers: &Peers, deadline: Instant) {
-    let deadline = deadline.min(Instant::now() + DRAIN_TIMEOUT);
-    let leave = MapCommand::Leave { node: groups.node };
-    let left = groups.members_group().propose(leave, deadline).await;
-    if let Err(ProposeError::NotLeader {
-        leader: Some(leader),
-    }) = left
-    {
-        // The node leaves in any case.
-        let _: Option<bool> =
-            peer_request::send(peers, &leader, &PeerRequest::Leave, deadline).await;
+/// Writes to the cluster map that this node leaves, so that the others need not detect it. Waits for a leader of the
+/// members group as long as a majority answers.
+pub(crate) async fn announce_leave(groups: &Groups, peers: &Peers) {
+    while !groups.is_evicted() {
+        // Both run at once, so that silent nodes cost only one timeout.
+        let attempt = pin!(try_leave(groups, peers));
+        let roll_call = pin!(majority_answers(groups, peers));
+        let is_over = match select(attempt, roll_call).await {
+            Either::Left((is_final, roll_call)) => is_final || !roll_call.await,
+            Either::Right((has_majority, attempt)) => attempt.await || !has_majority,
+        };
+        if is_over {
+            return;
+        }
+        sleep(LEADER_POLL_INTERVAL).await;
     }
+}
+
+/// Proposes the leave, here or at the leader. Returns `false` if a later leader may still accept it.
+async fn try_leave(groups: &Groups, peers: &Peers) -> bool {
+    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+    let group = groups.members_group();
+    let leave = MapCommand::Leave { node: groups.node };
+    let leader = match group.propose(leave, deadline).await {
+        Err(ProposeError::NotLeader { leader: Some(it) }) => it,
+        Err(ProposeError::NotLeader { .. } | ProposeError::LeadershipLost) => return false,
+        _ => return true,
+    };
+    let replaced = async {
+        sleep(LEADER_POLL_INTERVAL).await;
+        while group.status().leader == Some(leader.node) {
+            sleep(LEADER_POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        left = peer_request::send(peers, &leader, &PeerRequest::Leave, deadline) => left == Some(true),
+        () = replaced => false,
+    }
+}
+
+/// Whether enough voters of the members group answer to elect a leader.
+async fn majority_answers(groups: &Groups, peers: &Peers) -> bool {
+    let deadline = Instant::now() + ROLL_CALL_TIMEOUT;
+    let mut membership = groups.members_group().status().membership;
+    let voters = membership.voters.pop().unwrap_or_default();
+    let addresses = voters.iter().filter_map(|node| membership.address(*node));
+    let calls = addresses.map(async |to| {
+        let request = PeerRequest::Time.to_request();
+        to.node == groups.node || peers.call(&to, request, deadline).await.is_ok()
+    });
+    let calls: FuturesUnordered<_> = calls.collect();
+    let mut answers = calls.filter(|it| ready(*it)).skip(voters.len() / 2);
+    answers.next().await.is_some()
 }
 
 /// Writes to the cluster map that this node is up again. Returns whether that has happened.
