@@ -74,12 +74,7 @@ async fn wait_until_caught_up<G: Group>(
                 leader: group.leader(),
             });
         }
-        let has = status.match_index.get(&learner).copied().flatten();
-        let lag = match (status.last_index, has) {
-            (Some(last), Some(has)) => last.saturating_sub(has),
-            _ => u64::MAX,
-        };
-        if lag <= PROMOTION_LAG_MAX || learner == status.node {
+        if status.lag(learner) <= PROMOTION_LAG_MAX || learner == status.node {
             return Ok(status);
         }
         let next = Instant::now() + POLL_INTERVAL;

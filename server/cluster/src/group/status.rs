@@ -108,13 +108,16 @@ pub struct Status {
 }
 
 impl Status {
+    /// On the leader: the number of entries that `node` lacks, or `u64::MAX` if it has acknowledged none.
+    pub(crate) fn lag(&self, node: NodeId) -> u64 {
+        let has = self.match_index.get(&node).copied().flatten();
+        has.zip(self.last_index)
+            .map_or(u64::MAX, |(has, last)| last.saturating_sub(has))
+    }
+
     /// On the leader: whether `node` has a vote and lags by at most [`TRANSFER_LAG_MAX`] entries.
     pub fn can_lead(&self, node: NodeId) -> bool {
-        let has = self.match_index.get(&node).copied().flatten();
-        let lag = has
-            .zip(self.last_index)
-            .map(|(has, last)| last.saturating_sub(has));
-        self.membership.is_voter(node) && lag.is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
+        self.membership.is_voter(node) && self.lag(node) <= TRANSFER_LAG_MAX
     }
 
     /// On the leader: the most up-to-date other voter that `may` accepts.

@@ -43,6 +43,11 @@ impl Node {
         self.groups().expect("a member").should_hold(shard)
     }
 
+    /// The bytes that this node stores, or has reserved for incoming shards.
+    pub fn claimed_memory(&self) -> u64 {
+        self.health.memory.usage().used
+    }
+
     /// Makes this a node that has not heard of any split yet.
     pub fn forget_splits(&self) {
         self.groups().expect("a member").layout.forget_splits();

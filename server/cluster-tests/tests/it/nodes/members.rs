@@ -6,7 +6,9 @@ use tokio::time::{Instant, sleep};
 use trandb_common::wire::cluster::MemberState;
 use trandb_storage::Fsync;
 
-use super::cluster::{Cluster, DEAD_AFTER_SECONDS, SHARD, after, throughout, value, within};
+use super::cluster::{
+    Cluster, DEAD_AFTER_SECONDS, SHARD, after, large_text, throughout, value, within,
+};
 use trandb_cluster::{
     cluster_map::{ClusterMap, MapCommand},
     group::StateMachine as _,
@@ -265,6 +267,36 @@ async fn replicas_change_up_and_down_and_survive_a_power_cut() {
         assert_eq!(ClusterMap::decode(&map.encode()), Ok(map));
         assert_eq!(cluster.read(at, "k").await.value, value("kept"));
     }
+}
+
+/// The holder is far away, and each value of a copy takes a round trip.
+#[tokio::test(start_paused = true)]
+async fn slow_learner_lets_the_next_one_join_and_both_keep_their_memory() {
+    let cluster = Cluster::new(3).with_shards(1, 1).with_short_logs();
+    let cluster = cluster.with(|config| config.settings.snapshot_chunk_bytes = 1);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    let (holders, others): (Vec<_>, Vec<_>) =
+        (0..3).partition(|at| cluster.router(*at).is_leader_of(SHARD));
+    let holder = holders[0];
+    cluster.crash(&[holder]);
+    cluster.network.move_away(holder);
+    cluster.start(holder);
+    within(30, "the holder is back", || cluster.is_ready(holder)).await;
+    for number in 0..70 {
+        cluster
+            .write(holder, &number.to_string(), &large_text())
+            .await;
+    }
+
+    let three = NonZeroU8::new(3).expect("not 0");
+    let set = cluster.node(others[0]).set_replicas(three, after(5));
+    assert_eq!(set.await, Ok(()));
+    let has_room = |at: &usize| cluster.node(*at).claimed_memory() > 2_000_000;
+    let both = || others.iter().all(has_room);
+    within(8, "both reserve the shard's size", both).await;
+    throughout(10, "both keep it", both).await;
+    let is_learner = |at: &usize| cluster.member(holder, *at).holds == 0;
+    assert!(others.iter().all(is_learner), "the copies were too fast");
 }
 
 /// Whichever replica the map keeps, the others stay until it responds.

@@ -25,9 +25,9 @@ use super::{
     replicas::groups::Groups,
 };
 use crate::{
-    group::{Group as _, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
+    group::{Group as _, Membership, RaftGroup, ReplicaIdScheme, StateMachine, replace_member},
     ids::{GroupId, NodeId},
-    limits::{MEMBERSHIP_CHANGE_TIMEOUT, PEER_REQUEST_TIMEOUT},
+    limits::MEMBERSHIP_CHANGE_TIMEOUT,
     node_health::{DiskCondition, Transfer},
     peer::Peers,
     transport::Address,
@@ -245,18 +245,28 @@ impl Reconciler {
     }
 
     /// Asks the node `new` to reserve the memory for a replica. Returns whether the replica may be added.
-    async fn reserve_memory(&self, group: GroupId, new: &Address) -> bool {
+    ///
+    /// Also renews the reservations of the other responsive learners, whose copies go on meanwhile.
+    async fn reserve_memory(&self, group: GroupId, new: &Address, current: Membership) -> bool {
         let Some(shard) = group.shard() else {
             return true;
         };
         let request = PeerRequest::ReserveMemory(shard, self.groups.replica_bytes(shard));
-        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        peer_request::send(&self.peers, new, &request, deadline).await == Some(true)
+        let mut nodes = self.groups.other_nodes();
+        nodes.retain(|to| {
+            let is_learner = current.members.contains_key(&to.node) && !current.is_voter(to.node);
+            to.node == new.node
+                || is_learner && !self.peer_health.borrow().suspects.contains(&to.node)
+        });
+        let responses = peer_request::send_to_all(&self.peers, &nodes, &request).await;
+        responses.contains(&(new.node, true))
     }
 
     async fn take_step<S: StateMachine>(&self, group: GroupId, replica: &RaftGroup<S>, step: Step) {
         if let Step::Replace { new, .. } = &step
-            && !self.reserve_memory(group, new).await
+            && !self
+                .reserve_memory(group, new, replica.status().membership)
+                .await
             && !replica.status().membership.members.contains_key(&new.node)
         {
             return;

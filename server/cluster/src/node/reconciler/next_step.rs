@@ -10,6 +10,7 @@ use crate::{
     cluster_map::{ClusterMap, Placement},
     group::{Membership, Role, Status},
     ids::{GroupId, NodeId},
+    limits::PROMOTION_LAG_MAX,
     node::names::node_name,
     transport::Address,
 };
@@ -112,7 +113,7 @@ pub(super) fn next_step(
         desired,
     };
     comparison
-        .next_change(suspects)
+        .next_change(status, suspects)
         .or_else(|| preferred_leader(status, desired, suspects).map(Step::TransferLeadership))
 }
 
@@ -136,10 +137,16 @@ struct Comparison<'a> {
 }
 
 impl Comparison<'_> {
-    /// Returns the next change of the membership. Suspects become voters last.
-    fn next_change(&self, suspects: &BTreeSet<NodeId>) -> Option<Step> {
+    /// Returns the next change of the membership. New voters come in this order: learners that have caught up, nodes
+    /// without a replica, lagging learners, suspects.
+    fn next_change(&self, status: &Status, suspects: &BTreeSet<NodeId>) -> Option<Step> {
         let missing = self.missing_voters();
-        if let Some(new) = missing.difference(suspects).next() {
+        let order = |node: &&NodeId| {
+            let lag = status.lag(**node);
+            let is_learner = self.membership.members.contains_key(node);
+            (is_learner && lag > PROMOTION_LAG_MAX, lag)
+        };
+        if let Some(new) = missing.difference(suspects).min_by_key(order) {
             return self.add_voter(*new);
         }
         // Changes of learners need not wait for suspects.
@@ -442,6 +449,23 @@ mod tests {
         assert_eq!(suspect_last, Some(replace([2], 5, "e")));
         let grows = towards([1, 4, 5], &membership([1], &[]), &[]);
         assert_eq!(grows, Some(replace([], 4, "d")));
+    }
+
+    #[test]
+    fn lagging_learner_delays_no_other_voter() {
+        let next = |learners: &[u64], match_indexes: &[Option<u64>]| {
+            let mut status = leader(1, &membership([1, 2, 3], learners));
+            let nodes = learners.iter().copied().map(NodeId);
+            status.match_index = nodes.zip(match_indexes.iter().copied()).collect();
+            next_step(&status, &initial_map(), &desired([1, 4, 5], 1), &ids([]))
+        };
+        let (fourth, fifth) = (Some(replace([2], 4, "d")), Some(replace([2], 5, "e")));
+        assert_eq!(next(&[4], &[None]), fifth, "node 4 has nothing");
+        assert_eq!(next(&[4], &[Some(900)]), fifth, "node 4 lags");
+        assert_eq!(next(&[4], &[Some(990)]), fourth, "node 4 has caught up");
+        assert_eq!(next(&[4, 5], &[None, Some(990)]), fifth);
+        assert_eq!(next(&[4, 5], &[Some(100), Some(900)]), fifth);
+        assert_eq!(next(&[4, 5], &[Some(900), Some(100)]), fourth);
     }
 
     #[test]
