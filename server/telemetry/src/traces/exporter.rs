@@ -56,6 +56,8 @@ pub struct Exporter {
     /// The traces that this node may still start before the next export.
     credit: AtomicU32,
     queue: Mutex<Queue>,
+    /// Held during an export, so that the last one waits for the traces that are on their way.
+    exporting: tokio::sync::Mutex<()>,
     /// The result of the latest export. Only a change is logged.
     health: Mutex<Health>,
     pub(crate) dropped: Counter,
@@ -96,6 +98,7 @@ impl Exporter {
             credit: AtomicU32::new(settings.rate),
             settings,
             queue: Mutex::default(),
+            exporting: tokio::sync::Mutex::default(),
             health: Mutex::new(Health::Accepted),
             dropped: Counter::default(),
         });
@@ -146,6 +149,7 @@ impl Exporter {
     }
 
     async fn send_queued(&self) {
+        let _exporting = self.exporting.lock().await;
         let Queue { traces, spans } = std::mem::take(&mut *self.queue());
         if traces.is_empty() {
             return;
