@@ -75,10 +75,14 @@ fn matches(output: &str, expected: &str) -> bool {
     let Some((first, rest)) = expected.split_once('…') else {
         return output == expected;
     };
-    output.strip_prefix(first.trim_end()).is_some_and(|output| {
-        let mut starts = (0..=output.len()).filter_map(|start| output.get(start..));
-        starts.any(|output| matches(output, rest.trim_start()))
-    })
+    let (middle, last) = rest.rsplit_once('…').unwrap_or(("", rest));
+    let start = output.strip_prefix(first.trim_end());
+    let skip = |output| {
+        let mut parts = middle.split('…').map(str::trim);
+        parts.try_fold(output, |rest: &str, part| Some(rest.split_once(part)?.1))
+    };
+    let end = start.and_then(skip);
+    end.is_some_and(|end| end.ends_with(last.trim_start()))
 }
 
 fn root() -> PathBuf {
