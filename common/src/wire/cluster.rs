@@ -164,6 +164,9 @@ pub struct ClusterOverview {
     /// The problems that keep shards from taking writes or from having all replicas; absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<NodeProblem>,
+    /// The checkpoints of the nodes that respond; absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checkpoints: Vec<Checkpoint>,
     /// The release of this server; absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
@@ -182,6 +185,17 @@ impl From<ClusterReport> for ClusterOverview {
     }
 }
 
+/// Files that a node has set aside after a recovery. They may have writes that the cluster lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Checkpoint {
+    /// The name of the node.
+    pub member: String,
+    /// The folder on that node.
+    pub path: String,
+}
+
 /// A problem of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -189,8 +203,8 @@ impl From<ClusterReport> for ClusterOverview {
 pub struct NodeProblem {
     /// The name of the node.
     pub member: String,
-    /// `disk_stalled`, `disk_full`, `memory_full`, `shards_declined` or `removed_voter_down`. Later releases
-    /// may add kinds.
+    /// `disk_stalled`, `disk_full`, `memory_full`, `shards_declined`, `removed_voter_down` or
+    /// `other_cluster`. Later releases may add kinds.
     pub kind: String,
     /// The problem and its effect, in words.
     pub detail: String,
@@ -249,6 +263,41 @@ pub struct ShardFingerprint {
     /// Whether the replicas differed at the last comparison, which runs every five seconds. The
     /// shard is then not `ready`.
     pub diverged: bool,
+}
+
+/// The response of `GET /cluster/recover`: what a recovery would do now.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct RecoveryPlan {
+    /// The groups that would continue with a single replica. Empty if no recovery is needed.
+    pub groups: Vec<PlannedGroup>,
+    /// The names of the nodes that have answered. Only these nodes would keep their data.
+    pub admitted: Vec<String>,
+    /// The names of the members that would be dead, and could only return empty.
+    pub dead: Vec<String>,
+    /// The shards whose splits would be undone. The writes to their keys since then would be lost.
+    pub undone_shards: Vec<u16>,
+    /// Whether the version of the protocol would rise, so that the previous release could not start again.
+    pub ends_rollback: bool,
+}
+
+/// A group that a recovery would continue with a single replica.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct PlannedGroup {
+    /// The shard of the group; `null` for the group that stores the cluster map.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub shard: Option<u16>,
+    /// The name of the node whose replica would survive.
+    pub survivor: String,
+    /// The time since that replica was last known to be current, in milliseconds. `null` if it has not heard from a
+    /// leader since its start.
+    #[cfg_attr(feature = "openapi", schema(required))]
+    pub age_ms: Option<u64>,
+    /// Whether the shard would lose all its keys, because no whole replica is left.
+    pub empty: bool,
 }
 
 /// The response of `POST /cluster/recover`: a group that continues with a single replica.

@@ -309,6 +309,14 @@ impl ClusterAdmin for ReplicatedShards {
         })
     }
 
+    fn plan_recovery<'a>(
+        &'a self,
+        _: &'a [String],
+        _: &'a [ShardId],
+    ) -> BoxFuture<'a, Result<trandb_common::wire::cluster::RecoveryPlan, AdminError>> {
+        Box::pin(std::future::ready(Err(AdminError::NotMember)))
+    }
+
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>> {
         Box::pin(async move {
             let members = self.node.call_members().await;

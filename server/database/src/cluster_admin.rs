@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use trandb_common::{
     Partitioning,
-    wire::cluster::{ClusterOverview, RecoveredGroup},
+    wire::cluster::{ClusterOverview, RecoveredGroup, RecoveryPlan},
 };
 use trandb_engine::{Shard, ShardId, Ticket};
 
@@ -22,7 +22,7 @@ use crate::{
 
 /// Changes to a cluster and its state, through any of its nodes.
 ///
-/// After an error nothing has changed, except possibly after [`AdminError::Unknown`].
+/// After an error nothing has changed, except possibly after [`AdminError::Unknown`] and [`AdminError::Interrupted`].
 pub trait ClusterAdmin: Send + Sync {
     /// Removes the member `name` from the cluster. Returns when the removal is decided; it is
     /// carried out later.
@@ -73,6 +73,13 @@ pub trait ClusterAdmin: Send + Sync {
         may_start_empty: &'a [ShardId],
         deadline: Instant,
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>>;
+
+    /// Returns what [`recover`](Self::recover) would do now, or its refusal. Changes nothing.
+    fn plan_recovery<'a>(
+        &'a self,
+        dead: &'a [String],
+        may_start_empty: &'a [ShardId],
+    ) -> BoxFuture<'a, Result<RecoveryPlan, AdminError>>;
 
     /// Calls all other members, and returns by node id whether each has answered, or has refused or closed its
     /// connection. A member that is merely slow is left out.
@@ -144,7 +151,7 @@ pub enum AdminError {
         "the member {0} does not answer and may hold newer data: start it and try again, or declare it dead"
     )]
     MayHoldNewerData(String),
-    /// A concurrent recovery was faster.
+    /// No node sends this. It keeps the positions of the later variants.
     #[error("another recovery of the group was faster")]
     AlreadyRecovered,
     /// No leader confirmed the command in time: it may have run, or may still run.
@@ -153,17 +160,12 @@ pub enum AdminError {
     /// No node that answers has a usable replica of these shards, and the operator has not accepted that.
     #[error(
         "no node that answers has a usable replica of shard {shards}: start a node that has one, or accept the \
-         loss of all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query). \
-         Other groups may wait for this decision",
+         loss of all its keys with `trandb cluster recover --allow-empty {shards}` (`allow_empty` in the query)",
         shards = listed(.0)
     )]
     WouldStartEmpty(Vec<ShardId>),
-    /// A node that the map no longer knows has the most complete replica: another one has taken its name, or
-    /// release `77a65ac` has removed it.
-    #[error(
-        "the former member {0} has the most complete replica, and cannot continue a shard: start the \
-         missing nodes, or stop {0} and declare it dead"
-    )]
+    /// No node sends this. It keeps the positions of the later variants.
+    #[error("the former member {0} has the most complete replica")]
     SurvivorRemoved(String),
     /// No node sends this. It keeps the positions of the later variants.
     #[error("this needs protocol version {0}")]
@@ -198,17 +200,22 @@ pub enum AdminError {
         "no member is in this zone: `trandb cluster status` shows the zones, and --zone sets that of a node"
     )]
     UnknownZone,
-    /// This member runs, and has joined after the last change that the asked node knows.
-    #[error(
-        "this node has missed that {0} has joined, and {0} may hold newer data: send the command to {0}"
-    )]
+    /// No node sends this. It keeps the positions of the later variants.
+    #[error("this node has missed that {0} has joined")]
     MissedMember(String),
     /// This member answers, and does not speak the version of the protocol that a recovery needs.
     #[error(
-        "the member {0} runs an earlier release: restart it with this release, or stop it and declare it dead. \
-         If it has no data directory and you need its data, send the command to {0}"
+        "the member {0} runs an earlier release: restart it with this release, or stop it and declare it dead"
     )]
     EarlierRelease(String),
+    /// The asked node has not joined a cluster.
+    #[error("this node is no member of a cluster: send the command to a node that has survived")]
+    NotMember,
+    /// A recovery has begun, and has not reached all its nodes.
+    #[error(
+        "the recovery was interrupted, and its nodes may serve nothing until it is finished: repeat the command"
+    )]
+    Interrupted,
 }
 
 fn listed(shards: &[impl ToString]) -> String {

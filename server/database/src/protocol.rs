@@ -14,7 +14,10 @@
 //! |---|---|
 //! | 12 | all of release `11a1cf2f` |
 //! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
-//! | 14 | the request for a node's traffic. It is sent at every version: an earlier release merely refuses it |
+//! | 14 | successors, addresses that a copy has left behind, numbered processes, and checkpoints in health reports |
+//!
+//! The requests for a node's traffic and for a recovery's report are sent at every version. An earlier release merely
+//! refuses them.
 
 use std::fmt;
 
@@ -59,3 +62,6 @@ pub const PREVIOUS_RELEASE: &str = "7c92d88c";
 
 /// The first version in which nodes refuse the requests and splits of another epoch of the cluster.
 pub const CLUSTER_EPOCHS: ProtocolVersion = ProtocolVersion(13);
+
+/// The first version in which a recovery founds a successor of its cluster.
+pub const SUCCESSORS: ProtocolVersion = ProtocolVersion(14);

@@ -300,6 +300,7 @@ impl From<AdminError> for Rejection {
             | AdminError::SurvivorRemoved(_)
             | AdminError::MissedMember(_)
             | AdminError::EarlierRelease(_)
+            | AdminError::NotMember
             | AdminError::NeedsUpgrade(_)
             | AdminError::UnreachableShardCount(_)
             | AdminError::LacksMemory { .. }
@@ -307,7 +308,9 @@ impl From<AdminError> for Rejection {
             | AdminError::MayHoldNewerData(_) => ErrorCode::ClusterConflict,
             AdminError::UnknownMember => ErrorCode::MemberNotFound,
             AdminError::UnknownShard => ErrorCode::InvalidQuery,
-            AdminError::AlreadyRecovered | AdminError::Unknown => ErrorCode::OutcomeUnknown,
+            AdminError::AlreadyRecovered | AdminError::Interrupted | AdminError::Unknown => {
+                ErrorCode::OutcomeUnknown
+            }
         };
         Self::new(code, to_sentence(&error))
     }

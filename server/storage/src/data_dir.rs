@@ -24,7 +24,7 @@ pub(crate) const CHECKPOINTS_FOLDER: &str = "checkpoints";
 const CHECKPOINT_PROPERTY: &str = "checkpoint";
 
 /// The usual size of the file `FORMAT`.
-const FORMAT_BYTES: u64 = 128;
+pub(crate) const FORMAT_BYTES: u64 = 128;
 
 /// Files that may stand in a directory without data, beside hidden ones. `lost+found` is in the root of
 /// each ext4 volume.
@@ -195,18 +195,27 @@ impl DataDir {
 
     /// Like [`set_property`](Self::set_property), for several properties in one atomic step. `None` removes one.
     pub fn change_properties(&self, changes: &[(&str, Option<&str>)]) -> io::Result<()> {
-        let mut properties = self.properties();
-        let mut changed = properties.clone();
-        for &(name, value) in changes {
-            let has_lines = value.is_some_and(|value| value.contains('\n'));
-            if !format_file::is_name(name) || has_lines {
-                return Err(io::ErrorKind::InvalidInput.into());
+        self.replace_properties(|mut changed| {
+            for &(name, value) in changes {
+                let has_lines = value.is_some_and(|value| value.contains('\n'));
+                if !format_file::is_name(name) || has_lines {
+                    return Err(io::ErrorKind::InvalidInput.into());
+                }
+                match value {
+                    Some(value) => changed.insert(name.to_owned(), value.to_owned()),
+                    None => changed.remove(name),
+                };
             }
-            match value {
-                Some(value) => changed.insert(name.to_owned(), value.to_owned()),
-                None => changed.remove(name),
-            };
-        }
+            Ok(changed)
+        })
+    }
+
+    pub(crate) fn replace_properties(
+        &self,
+        change: impl FnOnce(Properties) -> io::Result<Properties>,
+    ) -> io::Result<()> {
+        let mut properties = self.properties();
+        let changed = change(properties.clone())?;
         if changed == *properties {
             // A start on a full disk may have no space for the file.
             return Ok(());

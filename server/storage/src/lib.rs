@@ -26,6 +26,7 @@
 //! The crate knows nothing of keys or Raft. All files are written over the trait [`disk::Disk`], so
 //! that tests can crash a [`disk::SimulatedDisk`] at every operation.
 
+mod checkpoints;
 mod data_dir;
 pub mod disk;
 mod error;

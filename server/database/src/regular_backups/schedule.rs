@@ -22,7 +22,7 @@ use trandb_common::Key;
 use super::{
     countdown::Countdown,
     directory::{BackupDirectory, PartialBackup, now},
-    ownership::Ownership,
+    ownership::{Owner, Ownership},
     status::BackupStatus,
 };
 use crate::{
@@ -108,7 +108,7 @@ impl BackupTask {
         );
         // A full disk must not prevent the start: `run` tries again, and reports its errors.
         if let Some(name) = &task.server_name
-            && let Ok(ownership) = Ownership::take(&task.directory, name)
+            && let Ok(ownership) = Ownership::take(&task.directory, &Owner::Server(name.clone()))
         {
             task.ownership = Some(ownership.ok_or_else(|| task.refusal())?);
         }
@@ -182,7 +182,8 @@ impl BackupTask {
         let is_refused = &self.status.is_refused;
         if !is_refused.load(Relaxed) {
             let cluster = database.cluster_report().report.status.cluster;
-            let owner = self.server_name.clone().or(cluster);
+            let server = self.server_name.clone().map(Owner::Server);
+            let owner = server.or(cluster.map(Owner::Cluster));
             let owner = owner.context("this node has not joined its cluster")?;
             let directory = self.directory.clone();
             self.ownership = spawn_blocking(move || Ownership::take(&directory, &owner)).await??;

@@ -32,7 +32,7 @@ pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file to read and write.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
-    /// Renames a file within its folder. Replaces an existing one.
+    /// Renames a file, also into another folder. Replaces an existing one.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Gives a file the second name `to`, which must be free. Not every file system has such hard links.

@@ -392,10 +392,20 @@ impl Disk for SimulatedDisk {
         if let Ok(replaced) = state.find(to) {
             state.free_unless_shared(replaced);
         }
-        let ((folder, from), (_, to)) = (split(from), split(to));
+        let ((folder, from), (target, to)) = (split(from), split(to));
+        if folder != target {
+            // No crash leaves the file without a name.
+            let target = state.folder(target)?;
+            let versions = [&mut target.entries, &mut target.durable];
+            for entries in versions.into_iter().chain(&mut target.changes) {
+                entries.insert(to.to_owned(), id);
+            }
+        }
         state.change(folder, |entries| {
             entries.remove(from);
-            entries.insert(to.to_owned(), id);
+            if folder == target {
+                entries.insert(to.to_owned(), id);
+            }
         })
     }
 
@@ -427,8 +437,11 @@ impl Disk for SimulatedDisk {
     fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let mut state = self.lock();
         state.running(state.boot)?;
-        let names = state.folder(folder)?.entries.keys().cloned();
-        Ok(names.collect())
+        let mut names: BTreeSet<_> = state.folder(folder)?.entries.keys().cloned().collect();
+        let inner = state.folders.keys().map(|name| split(name));
+        let inner = inner.filter(|(outer, name)| *outer == folder && !name.is_empty());
+        names.extend(inner.map(|(_, name)| name.to_owned()));
+        Ok(names.into_iter().collect())
     }
 
     fn sync_dir(&self, folder: &str) -> io::Result<()> {

@@ -11,9 +11,9 @@ use super::{
 };
 use crate::{
     StreamId,
-    data_dir::{CHECKPOINTS_FOLDER, FOLDERS},
+    checkpoints::{clear, complete, next_folder},
     disk::{Disk, DiskFile, SYNC_BYTES, is_gone},
-    format_file::{self, FORMAT_FILE, Properties},
+    format_file::Properties,
     snapshot::snapshot_name,
 };
 
@@ -96,14 +96,7 @@ impl Checkpoint {
             let _ = clear(disk, &folder);
             return Err(error);
         }
-        for inner in FOLDERS {
-            disk.sync_dir(&format!("{folder}/{inner}"))?;
-        }
-        // Without this file no server opens the folder.
-        format_file::write(disk, &folder, &self.properties)?;
-        for outer in [CHECKPOINTS_FOLDER, ""] {
-            disk.sync_dir(outer)?;
-        }
+        complete(disk, &folder, &self.properties)?;
         Ok(disk.path(&folder))
     }
 
@@ -184,30 +177,4 @@ fn open_snapshot(shared: &Shared, stream: StreamId) -> io::Result<Option<Part>> 
         }
     }
     Ok(None)
-}
-
-/// The first folder without a complete checkpoint.
-fn next_folder(disk: &dyn Disk) -> io::Result<String> {
-    let mut number = 1;
-    loop {
-        let folder = format!("{CHECKPOINTS_FOLDER}/{number}");
-        match disk.identity(&format!("{folder}/{FORMAT_FILE}")) {
-            Ok(_) => number += 1,
-            Err(error) if is_gone(&error) => return Ok(folder),
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Creates the folders of a checkpoint, and deletes the files of an unfinished one.
-fn clear(disk: &dyn Disk, folder: &str) -> io::Result<()> {
-    disk.create_dir(CHECKPOINTS_FOLDER)?;
-    disk.create_dir(folder)?;
-    for inner in FOLDERS.map(|inner| format!("{folder}/{inner}")) {
-        disk.create_dir(&inner)?;
-        for name in disk.list(&inner)? {
-            disk.remove(&format!("{inner}/{name}"))?;
-        }
-    }
-    Ok(())
 }
