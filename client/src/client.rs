@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use trandb_common::{
     Partitioning, path,
     wire::{
-        cluster::{ClusterOverview, ClusterStatus, RecoveredGroup},
+        cluster::{ClusterOverview, ClusterStatus, RecoveredGroup, RecoveryPlan},
         slow::SlowRequests,
     },
 };
@@ -190,11 +190,11 @@ impl Client {
     /// Recovers every group that has lost its majority from its remaining replicas, without the
     /// members named in `dead`. Returns the recovered groups, which may be none.
     ///
-    /// **Data that only the dead members held is lost.** Name only members that never come back: a
-    /// live one may go on serving its clients, and those writes would be lost too.
+    /// **Data that only the dead members held is lost**, and they can only return empty. A member that still runs may
+    /// go on serving its clients, and those writes would be lost too.
     ///
-    /// A shard without any replica is not recovered. The call then fails with `cluster_conflict`, after it has
-    /// recovered the other groups: see [`recover_allowing_empty`](Self::recover_allowing_empty).
+    /// If a shard has no replica left, the call fails with `cluster_conflict`: see
+    /// [`recover_allowing_empty`](Self::recover_allowing_empty).
     pub async fn recover(&self, dead: &[impl AsRef<str>]) -> Result<Vec<RecoveredGroup>, Error> {
         self.recover_allowing_empty(dead, &[]).await
     }
@@ -205,21 +205,30 @@ impl Client {
         dead: &[impl AsRef<str>],
         shards: &[u16],
     ) -> Result<Vec<RecoveredGroup>, Error> {
-        let dead = dead.iter().map(|name| path::encode(name.as_ref()));
-        let empty = shards.iter().map(|shard| format!("allow_empty={shard}"));
-        let query: Vec<String> = dead
-            .map(|name| format!("dead={name}"))
-            .chain(empty)
-            .collect();
         let effect = Effect::IdempotentWrite;
-        let request = admin_request(&format!("/cluster/recover?{}", query.join("&")), effect)?;
+        let request = admin_request(&recovery_target(dead, shards), effect)?;
         // Sent once: the response to a second request would not show what the first one did.
         let deadline = Instant::now() + self.sender.timeout.max(RECOVER_TIMEOUT_MIN);
-        let (patience, read) = (Patience::until(deadline), response::parse_recover);
+        let (patience, read) = (Patience::until(deadline), response::parse_json);
         self.sender
             .send_without_retries(effect, request, patience, read, Kind::is_unsent)
             .await
             .map_err(Error::of_cluster_change)
+    }
+
+    /// Returns what [`recover_allowing_empty`](Self::recover_allowing_empty) would do, or its refusal. Changes nothing.
+    /// A server of an earlier release refuses with `method_not_allowed`.
+    pub async fn plan_recovery(
+        &self,
+        dead: &[impl AsRef<str>],
+        shards: &[u16],
+    ) -> Result<RecoveryPlan, Error> {
+        let request = read_request(Method::GET, &recovery_target(dead, shards))?;
+        let deadline = Instant::now() + self.sender.timeout.max(RECOVER_TIMEOUT_MIN);
+        let (patience, read) = (Patience::until(deadline), response::parse_json);
+        self.sender
+            .send_without_retries(Effect::Read, request, patience, read, Kind::is_unsent)
+            .await
     }
 
     async fn send_admin(&self, path_and_query: &str) -> Result<(), Error> {
@@ -257,6 +266,17 @@ impl Client {
 
 /// Recovery waits for unresponsive nodes and for elections. The server gives up after 20 s.
 const RECOVER_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+
+fn recovery_target(dead: &[impl AsRef<str>], shards: &[u16]) -> String {
+    let dead = dead
+        .iter()
+        .map(|name| format!("dead={}", path::encode(name.as_ref())));
+    let empty = shards.iter().map(|shard| format!("allow_empty={shard}"));
+    format!(
+        "/cluster/recover?{}",
+        Vec::from_iter(dead.chain(empty)).join("&")
+    )
+}
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

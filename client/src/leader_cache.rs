@@ -59,7 +59,7 @@ struct CacheState {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Cluster {
     id: Option<String>,
-    /// The epoch of each group. Nodes that a recovery has given up have the same id, but other epochs.
+    /// The epoch of each group. A recovery by an earlier release changes only the epochs, and keeps the cluster's id.
     epochs: Vec<u64>,
 }
 

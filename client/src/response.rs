@@ -12,7 +12,7 @@ use trandb_common::{
     ErrorCode, PROBLEM_CONTENT_TYPE, Problem, Reason, Version,
     limits::VALUE_BYTES_MAX,
     wire::{
-        cluster::{ClusterOverview, RecoveredGroup},
+        cluster::ClusterOverview,
         transaction::{self as wire, CheckFailure, FailedCheck},
     },
 };
@@ -211,13 +211,6 @@ pub(crate) fn parse_text(response: &Response<Bytes>) -> Result<String, AttemptEr
         StatusCode::OK => Ok(String::from_utf8_lossy(response.body()).into_owned()),
         _ => Err(to_attempt_error(response)),
     }
-}
-
-/// `POST /cluster/recover`.
-pub(crate) fn parse_recover(
-    response: &Response<Bytes>,
-) -> Result<Vec<RecoveredGroup>, AttemptError> {
-    parse_json(response)
 }
 
 /// `POST /cluster/remove` and `POST /cluster/transfer`.

@@ -126,6 +126,7 @@ def call_operation(api):
         ("recover", {"dead": ["n1"]}),
     ):
         assert api(name, 409, body={}, **query).body.code == "cluster_conflict"
+    assert api("plan_recovery", 409, dead=["n1"]).body.code == "cluster_conflict"
     api("reset", 204)
 
 

@@ -265,17 +265,13 @@ pub(crate) enum Cluster {
     ///
     /// After some seconds the cluster balances its leaders again.
     Transfer(cluster::Transfer),
-    /// Recover groups that have lost their majority
+    /// Continue without dead nodes, after a group has lost its majority
     ///
-    /// Each such group continues with the most complete replica that is left. Data that only the
-    /// dead members had is lost. Groups that have a leader, or can elect one, do not change. A shard without
-    /// any replica starts empty only with --allow-empty.
+    /// Without --yes the command only prints its plan. Each group without a majority continues from the most complete
+    /// replica that is left. Data that only the dead members had is lost, and they can only return empty.
     ///
-    /// A recovery raises an older protocol version to 13, even under --hold-version. The cluster then cannot
-    /// go back to a release that lacks this version.
-    ///
-    /// Use --endpoint to send this command to a node that is running.
-    Recover(cluster::Recover),
+    /// Name all nodes in --endpoint, also the dead ones. The command then refuses if a dead node still answers.
+    Recover(cluster::recover::Recover),
 }
 
 #[cfg(test)]

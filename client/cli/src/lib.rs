@@ -31,7 +31,7 @@ use crate::{
     args::{Arguments, Cluster, Command},
     commands::{
         backup, bank, certs, claim,
-        cluster::{self, replicas, reshard, shrink},
+        cluster::{self, recover, replicas, reshard, shrink},
         completions, doctor, export, import, keys, lock, mirror, ranges, server, session, shell,
         slow, snapshot, token, txn, updates, verify, watch,
     },
@@ -118,7 +118,9 @@ async fn dispatch(
             cluster::set_leader_zone(context.get()?, &to).await
         }
         Command::Cluster(Cluster::Reshard(to)) => reshard::reshard(context.get()?, &to).await,
-        Command::Cluster(Cluster::Recover(dead)) => cluster::recover(context.get()?, &dead).await,
+        Command::Cluster(Cluster::Recover(dead)) => {
+            recover::recover(context.get()?, global, &dead).await
+        }
         Command::Cluster(Cluster::Transfer(to)) => cluster::transfer(context.get()?, &to).await,
         Command::Doctor(options) => doctor::doctor(global, &options).await,
         Command::Verify(options) => verify::verify(global, &options).await,

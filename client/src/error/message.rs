@@ -33,7 +33,7 @@ impl Error {
                 "; the change may have been made: check the cluster's status"
             }
             (_, _, true) if self.0.is_cluster_change => "; the request may be retried",
-            // The server's detail says what was refused. A refused recovery may have recovered other groups.
+            // The server's detail says what was refused.
             _ if self.0.is_cluster_change => "",
             (Effect::Read, _, true) => "; the read may be retried",
             (Effect::Read, _, false) => "",

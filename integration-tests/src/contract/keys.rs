@@ -116,7 +116,8 @@ fn operations_endpoints() -> Vec<Request> {
         requests.push(
             Request::post(target, "").about("without Content-Type, as any web page can send it"),
         );
-        requests.push(Request::get(target).about("only POST"));
+        let is_plan = target.starts_with("/cluster/recover");
+        requests.push(Request::get(target).about(if is_plan { "the plan" } else { "only POST" }));
     }
     requests.push(admin_request("/cluster/remove").about("a missing member"));
     requests.push(admin_request("/cluster/recover?died=n1").about("an unknown parameter"));

@@ -109,6 +109,7 @@ async fn each_route_needs_its_rights() {
         (&status, "", key_users),
         (&abort, "", key_users),
         ("GET /backup", "", ""),
+        ("GET /cluster/recover", "", ""),
         ("POST /cluster/transfer", "", ""),
         ("POST /cluster/replicas", "", ""),
         ("POST /cluster/leader-zone", "", ""),

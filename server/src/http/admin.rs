@@ -1,7 +1,7 @@
-//! Cluster administration: the `POST` routes below `/cluster`, at any node.
+//! Cluster administration: the routes below `/cluster`, at any node.
 //!
-//! Parameters are in the query, which is convenient on a command line. The body is ignored, but its type
-//! must be JSON: a web page could otherwise send these requests through a visitor's browser.
+//! Parameters are in the query, which is convenient on a command line. The body of a `POST` is ignored, but its
+//! type must be JSON: a web page could otherwise send these requests through a visitor's browser.
 
 use std::{
     borrow::Cow,
@@ -16,7 +16,10 @@ use http::{HeaderMap, Method, StatusCode, Uri};
 use trandb_common::{
     ErrorCode,
     limits::{REPLICAS_MAX, SHARDS_MAX},
-    wire::{cluster::RecoveredGroup, transaction::JSON_CONTENT_TYPE},
+    wire::{
+        cluster::{RecoveredGroup, RecoveryPlan},
+        transaction::JSON_CONTENT_TYPE,
+    },
 };
 use trandb_database::{Shards, cluster_admin::ClusterAdmin, sync::Instant};
 use trandb_engine::ShardId;
@@ -176,15 +179,14 @@ fn parse_count<T: FromStr + Ord + Display + Copy>(
 #[cfg_attr(test, utoipa::path(
     post, path = "/cluster/recover", tag = "operation", operation_id = "recover",
     summary = "Recover groups that lost their majority",
-    description = "Each group without a majority continues from its most complete reachable replica, in a \
-        new epoch. Data that only the dead members had is lost. Name only members that never come back: a \
-        living one may continue the old group. Groups that have a leader or can elect one stay unchanged, so \
-        the request may be repeated. A shard without any replica is not recovered unless `allow_empty` names \
-        it: the response is then `cluster_conflict`, and the other groups may wait for that shard.",
+    description = "The nodes that answer continue as a cluster with a new id, and the same database id. Each group \
+        without a majority continues from its most complete replica, in a new epoch. Data that only the dead members \
+        had is lost, and they can only return empty. A refusal changes nothing, and neither does a recovery that no \
+        group needs. After `outcome_unknown`, repeat the request: nodes may serve nothing until it succeeds.",
     request_body(content = Value, content_type = "application/json", description = "Ignored. The content \
         type is required because browsers send it to another site only after a CORS preflight"),
-    params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member that was not \
-        restarted. Repeat it for each"),
+    params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member. \
+        Repeat it for each"),
         ("allow_empty" = Option<Vec<u16>>, Query, maximum = 65535, description = "Number of a shard that may \
         start empty, if no replica of it is left. Repeat it for each")),
     responses((status = 200, description = "The recovered groups, empty if none needed recovery", body = Vec<RecoveredGroup>)),
@@ -196,6 +198,32 @@ pub(super) async fn recover<S: Shards>(
 ) -> Result<Json<Vec<RecoveredGroup>>, Rejection> {
     require_json_content_type(&headers)?;
     headers::reject_conditions(&Method::POST, &headers)?;
+    let (dead, empty) = recovery_parameters(&uri)?;
+    let admin = cluster_admin(&inner)?;
+    Ok(Json(admin.recover(&dead, &empty, Instant::now()).await?))
+}
+
+#[cfg_attr(test, utoipa::path(
+    get, path = "/cluster/recover", tag = "operation", operation_id = "plan_recovery",
+    summary = "Show what a recovery would do",
+    description = "Changes nothing. It has the parameters and the refusals of the `POST`.",
+    params(("dead" = Option<Vec<String>>, Query, description = "Name of a dead member. Repeat it for each"),
+        ("allow_empty" = Option<Vec<u16>>, Query, maximum = 65535, description = "Number of a shard that may \
+        start empty, if no replica of it is left. Repeat it for each")),
+    responses((status = 200, description = "The plan, without groups if none needs recovery", body = RecoveryPlan)),
+))]
+pub(super) async fn plan_recovery<S: Shards>(
+    State(inner): State<Arc<Inner<S>>>,
+    uri: Uri,
+) -> Result<Json<RecoveryPlan>, Rejection> {
+    let (dead, empty) = recovery_parameters(&uri)?;
+    Ok(Json(
+        cluster_admin(&inner)?.plan_recovery(&dead, &empty).await?,
+    ))
+}
+
+/// Returns the dead members, and the shards that may start empty.
+fn recovery_parameters(uri: &Uri) -> Result<(Vec<String>, Vec<ShardId>), Rejection> {
     let (mut dead, mut empty) = (Vec::new(), Vec::new());
     for (name, value) in query::pairs(uri.query().unwrap_or_default(), ["dead", "allow_empty"])? {
         match name {
@@ -203,8 +231,7 @@ pub(super) async fn recover<S: Shards>(
             _ => empty.push(parse_shard("allow_empty", &value)?),
         }
     }
-    let admin = cluster_admin(&inner)?;
-    Ok(Json(admin.recover(&dead, &empty, Instant::now()).await?))
+    Ok((dead, empty))
 }
 
 fn parse_shard(parameter: &str, value: &str) -> Result<ShardId, Rejection> {

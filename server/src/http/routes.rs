@@ -224,6 +224,7 @@ routes! {
             ]
         }
         "/cluster/recover" {
+            get admin::plan_recovery [InvalidQuery MemberNotFound ClusterConflict Overloaded NotReady OutcomeUnknown]
             post admin::recover [
                 InvalidQuery MemberNotFound ClusterConflict UnsupportedMediaType Overloaded NotReady
                 OutcomeUnknown

@@ -14,7 +14,7 @@ use prometheus_client::{
 };
 use trandb_common::wire::{
     Limits,
-    cluster::{ClusterReport, GroupStatus, MemberState, ReplicaRole},
+    cluster::{ClusterOverview, ClusterReport, GroupStatus, MemberState, ReplicaRole},
 };
 use trandb_database::{
     Database, Shards,
@@ -74,15 +74,7 @@ impl<S: Shards> Gauges<'_, S> {
         let cluster = self.database.cluster_report();
         if cluster.report.status.clustered {
             register_cluster(&cluster.report, &mut registry);
-            let mut problems = cluster.problems.iter();
-            let is_stalled = problems.any(|problem| problem.kind == "resharding_stalled");
-            let help = "Whether a resharding has not advanced for ten seconds";
-            register_gauge(
-                &mut registry,
-                "cluster_resharding_stalled",
-                help,
-                u32::from(is_stalled),
-            );
+            register_findings(&cluster, &mut registry);
         }
         let mut process = Registry::with_prefix("process");
         if let Some(info) = self.process {
@@ -390,6 +382,36 @@ const GROUP_METRICS: [GroupMetric; 6] = [
     ),
 ];
 
+/// Registers the problems of the cluster that have no other metric, and this node's checkpoints.
+fn register_findings(cluster: &ClusterOverview, registry: &mut Registry) {
+    let has = |kind| u32::from(cluster.problems.iter().any(|problem| problem.kind == kind));
+    let help = "Whether a resharding has not advanced for ten seconds";
+    register_gauge(
+        registry,
+        "cluster_resharding_stalled",
+        help,
+        has("resharding_stalled"),
+    );
+    let help =
+        "Whether a node has found another cluster of this database, which a recovery has left";
+    register_gauge(
+        registry,
+        "cluster_recovered_apart",
+        help,
+        has("other_cluster"),
+    );
+    let status = &cluster.report.status;
+    let me = status
+        .members
+        .iter()
+        .find(|it| Some(it.node) == status.node);
+    let checkpoints = cluster.checkpoints.iter();
+    let own = checkpoints.filter(|it| me.is_some_and(|me| me.name == it.member));
+    let help =
+        "Checkpoints in this node's data directory, which may have writes that a recovery has lost";
+    register_gauge(registry, "cluster_checkpoints", help, own.count());
+}
+
 /// Registers the cluster state as this node sees it.
 fn register_cluster(report: &ClusterReport, registry: &mut Registry) {
     let cluster = &report.status;
@@ -479,7 +501,9 @@ fn register_process(usage: &ProcessUsage, registry: &mut Registry) {
 
 #[cfg(test)]
 mod tests {
-    use trandb_common::wire::cluster::{ClusterStatus, MemberStatus, ShardFingerprint};
+    use trandb_common::wire::cluster::{
+        Checkpoint, ClusterStatus, MemberStatus, NodeProblem, ShardFingerprint,
+    };
 
     use super::*;
 
@@ -509,6 +533,27 @@ mod tests {
             lagging: [(1, Some(0)), (2, Some(5)), (3, None)].into(),
             ready: true,
         }
+    }
+
+    #[test]
+    fn own_checkpoints_and_another_cluster_have_gauges() {
+        let mut cluster = ClusterOverview::default();
+        cluster.report.status.node = Some(1);
+        cluster.report.status.members = vec![member(MemberState::Up)];
+        cluster.checkpoints = vec![Checkpoint::default(); 3];
+        cluster.checkpoints[0].member = "another".to_owned();
+        cluster.problems = vec![NodeProblem::new("", "other_cluster", String::new(), "")];
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        register_findings(&cluster, &mut registry);
+        encode(&mut text, &registry).expect("text");
+
+        let samples = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        let expected = [
+            "cluster_resharding_stalled 0",
+            "cluster_recovered_apart 1",
+            "cluster_checkpoints 2",
+        ];
+        assert_eq!(samples, expected);
     }
 
     /// The alerts and the doctor read these samples.

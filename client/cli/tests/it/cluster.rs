@@ -105,6 +105,29 @@ n2: its disk is full. Free space.
 }
 
 #[test]
+fn status_names_checkpoints_and_another_cluster() {
+    use MemberState::{Dead, Up};
+    let fake = Fake::start();
+    let mut overview = ClusterOverview::from(ClusterReport::from(cluster_of(&[Up; 3])));
+    let checkpoints = json!([{ "member": "n2", "path": "data/checkpoints/1" }]);
+    overview.checkpoints = serde_json::from_value(checkpoints).expect("of the wire");
+    fake.set_overview(overview.clone());
+    let text = trandb_at(&fake.url(), &["cluster", "status"]).ok();
+    assert!(
+        text.contains("\nn2 has the checkpoint data/checkpoints/1\n"),
+        "{text}"
+    );
+    assert!(text.contains("`trandb-server export"), "{text}");
+
+    overview.report.status.members[2].state = Dead;
+    let problem = NodeProblem::new("n1", "other_cluster", "n3 is apart".into(), "Choose.");
+    overview.problems.push(problem);
+    fake.set_overview(overview);
+    let stderr = trandb_at(&fake.url(), &["cluster", "status"]).fails_with(5);
+    assert_eq!(stderr, "error: n1: n3 is apart\n");
+}
+
+#[test]
 fn members_print_one_per_line() {
     let fake = Fake::start();
     fake.set_cluster(cluster(true));
@@ -156,34 +179,6 @@ fn losing_copies_needs_confirmation() {
 }
 
 #[test]
-fn recovery_needs_confirmation() {
-    let fake = Fake::start();
-    fake.set_cluster(cluster(true));
-    let recover = |more: &[&str]| trandb_at(&fake.url(), &[&["cluster", "recover"], more].concat());
-    let refused = recover(&["n1", "n 2"]).fails_with(4);
-    assert!(refused.contains("only n1, n 2 had"), "{refused}");
-    assert!(refused.contains("--yes"), "{refused}");
-    assert_eq!(fake.requests(), ["GET /cluster "], "nothing was done");
-    let refused = recover(&[]).fails_with(4);
-    assert!(
-        refused.contains("writes that this replica lacks"),
-        "{refused}"
-    );
-    let text = recover(&["n1", "n 2", "--yes"]).ok();
-    assert_eq!(
-        text,
-        "the members group continues from its replica at n1, in epoch 2\n\
-         shard 3 starts empty, since no replica was left, at (node 99), in epoch 2\n"
-    );
-    let text = recover(&["n1", "--yes"]).ok();
-    assert!(text.starts_with("No group needs recovery"), "{text}");
-    let text = recover(&["n1", "--yes", "--json"]).ok();
-    assert_eq!(json_of(&text), json!([]));
-    let refused = recover(&["n9", "--yes"]).fails_with(3);
-    assert!(refused.contains("cluster_conflict"), "{refused}");
-}
-
-#[test]
 fn leadership_is_transferred() {
     let fake = Fake::start();
     let text = trandb_at(&fake.url(), &["cluster", "transfer", "n1", "--shard", "3"]).ok();
@@ -202,7 +197,7 @@ fn leadership_is_transferred() {
 }
 
 /// A ready cluster with a member in each of these states. The first three vote.
-fn cluster_of(states: &[MemberState]) -> ClusterStatus {
+pub(crate) fn cluster_of(states: &[MemberState]) -> ClusterStatus {
     let mut status = cluster(true);
     let first = status.members.remove(0);
     for (node, state) in (1..).zip(states) {
@@ -267,19 +262,6 @@ fn shard_with_most_copies_decides_about_a_removal() {
     fake.set_cluster(status);
     let refused = trandb_at(&fake.url(), &["cluster", "remove", "n1"]).fails_with(4);
     assert!(refused.contains("2 instead of 3 copies"), "{refused}");
-}
-
-#[test]
-fn empty_shards_need_both_confirmations() {
-    let fake = Fake::start();
-    fake.set_cluster(cluster(true));
-    let recover = ["cluster", "recover", "n1", "--allow-empty", "3,0"];
-    trandb_at(&fake.url(), &recover).fails_with(4);
-    assert_eq!(fake.requests(), ["GET /cluster "]);
-
-    trandb_at(&fake.url(), &[&recover[..], &["--yes"]].concat());
-    let sent = "POST /cluster/recover dead=n1&allow_empty=3&allow_empty=0";
-    assert_eq!(fake.requests().last().map(String::as_str), Some(sent));
 }
 
 #[test]

@@ -132,7 +132,7 @@ impl Fake {
         self.state().instead.insert(at, answer);
     }
 
-    /// Responds to every request for `path` with this response from now on.
+    /// Responds to every request for `path` with this response from now on. The path may follow a method.
     pub(crate) fn answer_path(&self, path: &'static str, answer: ResponseTemplate) {
         self.state().instead_of_paths.insert(path, answer);
     }
@@ -199,7 +199,10 @@ impl State {
         if path == "/snapshots" {
             self.snapshot_request.clone_from(&request.body);
         }
-        if let Some(instead) = self.instead_of_paths.get(path) {
+        let line = format!("{method} {path}");
+        if let Some(instead) =
+            (self.instead_of_paths.get(path)).or(self.instead_of_paths.get(&*line))
+        {
             return instead.clone();
         }
         let media_type = request.headers.get("content-type");
@@ -226,15 +229,6 @@ impl State {
             "/cluster" => ResponseTemplate::new(200).set_body_json(&self.cluster),
             "/cluster/remove" if query == "member=n1" => ResponseTemplate::new(202),
             "/cluster/remove" => problem(ErrorCode::MemberNotFound),
-            "/cluster/recover" if query == "dead=n1&dead=n%202" => ResponseTemplate::new(200)
-                .set_body_json(serde_json::json!([
-                    {"shard": null, "epoch": 2, "node": 1, "empty": false},
-                    {"shard": 3, "epoch": 2, "node": 99, "empty": true},
-                ])),
-            "/cluster/recover" if query == "dead=n1" => {
-                ResponseTemplate::new(200).set_body_json(serde_json::json!([]))
-            }
-            "/cluster/recover" => problem(ErrorCode::ClusterConflict),
             "/readyz" if self.not_ready => problem(ErrorCode::NotReady),
             "/readyz" | "/cluster/transfer" => ResponseTemplate::new(200),
             _ => match path.strip_prefix("/keys/").map(path::decode_key) {

@@ -15,6 +15,7 @@ mod import;
 mod keys;
 mod lock;
 mod output;
+mod recover;
 mod reshard;
 mod run;
 mod shrink;

@@ -22,6 +22,10 @@ pub(super) const OPERATOR_REQUESTS: &[Probe] = &[
     admin("POST /cluster/remove?member=nobody", NO_SUCH_MEMBER),
     admin("POST /cluster/transfer?to=nobody&shard=0", NO_SUCH_MEMBER),
     admin(
+        "GET /cluster/recover?dead=nobody&allow_empty=0",
+        NO_SUCH_MEMBER,
+    ),
+    admin(
         "POST /cluster/recover?dead=nobody&allow_empty=0",
         NO_SUCH_MEMBER,
     ),

@@ -156,9 +156,12 @@ function* clusterFindings(cluster, shards, missing) {
   // The findings of this node name its own disk and memory.
   const me = cluster.members.find(({ node }) => node === cluster.node)?.name;
   for (const { member, kind, detail, remedy } of cluster.problems ?? []) {
-    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags", "transfer_fails"].includes(kind);
+    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags", "transfer_fails", "other_cluster"].includes(kind);
     const isEffect = missing?.tone === "problem" && ["removed_voter_down", "resharding_stalled", "replica_lags"].includes(kind);
     if ((member !== me || isOnlyInCluster) && !isEffect) yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
+  }
+  for (const { member, path } of cluster.checkpoints ?? []) {
+    yield finding("warning", `Node ${visible(member)} has the checkpoint ${visible(path)}.`, "It may have writes that a recovery has lost. Read it with `trandb-server export`, or delete it if you miss no writes.");
   }
   const removed = namesOf((cluster.removed ?? []).filter(({ holds }) => holds > 0));
   if (removed.length > 0) {

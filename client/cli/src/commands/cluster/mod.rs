@@ -5,6 +5,7 @@
 mod distribution;
 pub(crate) mod outage;
 mod preview;
+pub(crate) mod recover;
 pub(crate) mod replicas;
 pub(crate) mod reshard;
 pub(crate) mod shrink;
@@ -19,7 +20,9 @@ use trandb_client::{
 };
 
 pub(crate) use self::outage::copies;
-use self::outage::{RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject};
+use self::outage::{
+    EXPORT_OR_DELETE, RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject,
+};
 use super::claim;
 use crate::{
     context::Context,
@@ -67,22 +70,6 @@ pub(crate) struct LeaderZone {
     none: bool,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct Recover {
-    /// Names of the dead members whose names no new member has taken. If an earlier attempt asked for node numbers, give
-    /// those numbers
-    #[arg(value_name = "DEAD")]
-    dead: Vec<String>,
-
-    /// Accept the loss of data that only the dead members had
-    #[arg(long)]
-    yes: bool,
-
-    /// Accept that these shards lose all their keys, if no replica of them is left
-    #[arg(long, value_name = "SHARDS", value_delimiter = ',')]
-    allow_empty: Vec<u16>,
-}
-
 /// The JSON form of the status.
 #[derive(Serialize)]
 struct Status<'a> {
@@ -122,15 +109,17 @@ pub(crate) async fn status(context: &Context, global: &Global) -> Result<(), Fai
     }
 }
 
-/// Describes the nodes that are not up, with the remedy. Returns `None` if all are up.
+/// Describes the nodes that are not up, with the remedy. Returns `None` if all are up, or if they may run as
+/// another cluster.
 fn absence(overview: &ClusterOverview) -> Option<(String, &'static str)> {
-    let status = &overview.report.status;
+    let (status, mut problems) = (&overview.report.status, overview.problems.iter());
     if let Some(cause) = lost_majority(status, &overview.removed, |_| false) {
         return Some((cause, RESTART_OR_RECOVER));
     }
     let absent = status.members.iter().filter(|member| !is_up(member));
     let names: Vec<_> = absent.map(|member| member.name.clone()).collect();
-    (!names.is_empty()).then(|| (format!("{} not up", subject(&names)), RESTART_OR_REMOVE))
+    let is_absence = !names.is_empty() && !problems.any(|it| it.kind == "other_cluster");
+    is_absence.then(|| (format!("{} not up", subject(&names)), RESTART_OR_REMOVE))
 }
 
 fn describe(overview: &ClusterOverview, claims: &[Claim]) -> String {
@@ -143,7 +132,14 @@ fn describe(overview: &ClusterOverview, claims: &[Claim]) -> String {
     }
     let (members, groups) = (members_table(overview), groups_table(overview));
     let (summary, problems) = (summary(overview), problems(overview));
-    format!("{summary}\n\n{members}\n{groups}{claims}{problems}")
+    let kept = overview.checkpoints.iter();
+    let kept = kept.map(|it| format!("{} has the checkpoint {}", it.member, it.path));
+    let advice = overview
+        .checkpoints
+        .first()
+        .map(|_| EXPORT_OR_DELETE.to_owned());
+    let kept = paragraph(kept.chain(advice));
+    format!("{summary}\n\n{members}\n{groups}{claims}{kept}{problems}")
 }
 
 /// The number of shards that a node knows of.
@@ -227,51 +223,6 @@ pub(crate) async fn set_leader_zone(
 
 fn describe_leader_zone(zone: &str) -> String {
     format!("preferred zone for leaders: {}", escape::message(zone))
-}
-
-/// Recovers groups without a majority. Requires `--yes`, since data may be lost.
-pub(crate) async fn recover(context: &Context, recover: &Recover) -> Result<(), Failure> {
-    let Recover {
-        dead,
-        yes,
-        allow_empty,
-    } = recover;
-    let runs_alone = !context.client.cluster().await?.clustered;
-    if !yes && !runs_alone {
-        let dead: Vec<_> = dead.iter().map(|name| escape::message(name)).collect();
-        let what = if dead.is_empty() {
-            "each group without a majority continues from a surviving replica, and loses the \
-             writes that this replica lacks: confirm with --yes"
-                .to_owned()
-        } else {
-            format!(
-                "writes that only {} had will be lost, and a node that still runs may keep accepting \
-                 writes: confirm with --yes that these nodes are permanently dead",
-                dead.join(", ")
-            )
-        };
-        return Err(Failure::new(Exit::Refused, what));
-    }
-    let groups = context
-        .client
-        .recover_allowing_empty(dead, allow_empty)
-        .await?;
-    let overview = context.client.cluster_overview().await?;
-    if groups.is_empty() {
-        let text = "No group needs recovery: each has a leader, or can elect one.";
-        return print(context, text, &groups);
-    }
-    let names = Names(&overview);
-    let lines = groups.iter().map(|group| {
-        let (what, by) = (group_name(group.shard), names.of(group.node));
-        let of = if group.empty {
-            "starts empty, since no replica was left, at"
-        } else {
-            "continues from its replica at"
-        };
-        format!("{what} {of} {by}, in epoch {}", group.epoch)
-    });
-    print(context, lines.collect::<Vec<_>>().join("\n"), &groups)
 }
 
 pub(crate) fn done(context: &Context, text: &str) -> Result<(), Failure> {

@@ -16,6 +16,10 @@ pub(crate) const RESTART_OR_REMOVE: &str = "Restart or replace the node, or repa
 pub(crate) const RESTART_OR_RECOVER: &str = "Repair the network, or restart the missing nodes with their --data-dir. \
     If their data is lost, as it is without that flag: `trandb cluster recover NAME...`.";
 
+/// The advice for a checkpoint.
+pub(crate) const EXPORT_OR_DELETE: &str = "A checkpoint may have writes that a recovery has lost. \
+    Read it on its node with `trandb-server export CHECKPOINT FOLDER`, or delete it if you miss no writes.";
+
 /// Describes the voters whose absence leaves groups without a majority. Returns `None` if every group has a majority.
 ///
 /// `responds` tells whether the caller has reached a node itself, whatever its state in `status`.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::HumanBytes;
-use trandb_client::cluster::{GroupStatus, MemberState, ReplicaRole};
+use trandb_client::cluster::{ClusterStatus, GroupStatus, MemberState, ReplicaRole};
 use trandb_common::limits::SNAPSHOTS_MAX;
 
 use super::{
@@ -14,7 +14,10 @@ use super::{
 use crate::{
     commands::cluster::{
         copies,
-        outage::{RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority, subject},
+        outage::{
+            EXPORT_OR_DELETE, RESTART_OR_RECOVER, RESTART_OR_REMOVE, group_name, lost_majority,
+            subject,
+        },
         shard_count,
     },
     io::words::{counted, listed},
@@ -43,6 +46,11 @@ const SEVERAL_CLUSTERS: Check = Check::problem(
     "several_clusters",
     "Check --endpoint and --peers. Keep clients away from a cluster that was founded by mistake.",
 );
+const CHOOSE_A_SIDE: &str = "A recovery has left two clusters of this database, which never exchange data. Send all \
+    clients to one, and stop the other: see \"Two clusters\" in docs/operating/recovery.md.";
+const TWO_SIDES: Check = Check::problem("several_clusters", CHOOSE_A_SIDE);
+const OTHER_CLUSTER: Check = Check::problem("other_cluster", CHOOSE_A_SIDE);
+const CHECKPOINT: Check = Check::warning("checkpoint", EXPORT_OR_DELETE);
 const NOT_READY: Check = Check::problem(
     "not_ready",
     "A node is unready while it joins, shuts down or lacks a leader. Its log names the cause.",
@@ -131,6 +139,14 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     let has_majorities = majorities(survey, report);
     members(survey, report);
     node_problems(survey, report);
+    let checkpoints = survey.nodes.iter().flat_map(|node| &node.checkpoints);
+    for (member, path) in BTreeSet::from_iter(checkpoints.map(|it| (&it.member, &it.path))) {
+        report.add_at(
+            member,
+            CHECKPOINT,
+            format!("there is a checkpoint in {path}"),
+        );
+    }
     if has_majorities {
         leaders(survey, report);
     }
@@ -158,6 +174,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 /// Marks the findings that only follow from other findings.
 pub(super) fn attribute_effects(report: &mut Report) {
     let of_no_leader = "not_ready transactions_in_doubt backup_overdue resharding_stalled";
+    report.attribute(&OTHER_CLUSTER, "node_down");
+    report.attribute(&TWO_SIDES, "other_cluster");
     report.attribute(&NO_MAJORITY, of_no_leader);
     report.attribute(&NO_MAJORITY, "node_down removed_voter_down recent_error");
     report.attribute(&ELECTIONS_FAIL, of_no_leader);
@@ -166,7 +184,7 @@ pub(super) fn attribute_effects(report: &mut Report) {
 
 /// Reports the missing nodes that leave groups without a majority. Returns whether every group has a majority.
 fn majorities(survey: &Survey, report: &mut Report) -> bool {
-    let responds = |node| survey.responds(node);
+    let responds = |node| survey.responds(&survey.cluster, node);
     let Some(mut cause) = lost_majority(&survey.cluster, &survey.removed, responds) else {
         return true;
     };
@@ -194,7 +212,7 @@ fn members(survey: &Survey, report: &mut Report) {
     for observer in &survey.nodes {
         for member in &observer.cluster.members {
             let is_missed = matches!(member.state, MemberState::Silent | MemberState::Dead);
-            if is_missed && survey.responds(member.node) {
+            if is_missed && survey.responds(&observer.cluster, member.node) {
                 // The state "dead" is cluster-wide, so it does not show which node's link is cut.
                 let detail = match member.state {
                     MemberState::Dead => format!("{} counts as dead, but is running", member.name),
@@ -205,10 +223,23 @@ fn members(survey: &Survey, report: &mut Report) {
         }
     }
     let views = survey.nodes.iter().map(|node| &node.cluster);
-    let clusters: BTreeSet<_> = views.filter_map(|view| view.cluster.as_ref()).collect();
+    let clusters: BTreeSet<_> = views
+        .clone()
+        .filter_map(|view| view.cluster.as_ref())
+        .collect();
+    let databases: BTreeSet<_> = views
+        .filter_map(ClusterStatus::database_of_cluster)
+        .collect();
     if clusters.len() > 1 {
         let detail = format!("the nodes belong to the clusters {}", listed(clusters));
-        report.add(SEVERAL_CLUSTERS, detail);
+        report.add(
+            if databases.len() == 1 {
+                TWO_SIDES
+            } else {
+                SEVERAL_CLUSTERS
+            },
+            detail,
+        );
     }
 }
 
@@ -228,6 +259,7 @@ fn node_problems(survey: &Survey, report: &mut Report) {
             "memory_full" => MEMORY_FULL,
             "outcomes_full" => OUTCOMES_FULL,
             "replica_lags" => LAGGING,
+            "other_cluster" => OTHER_CLUSTER,
             _ => Check {
                 severity: Severity::Problem,
                 code: problem.kind.clone().into(),

@@ -8,7 +8,7 @@ use trandb_backup::Contents;
 use trandb_client::{
     Client, Endpoint,
     claim::Claim,
-    cluster::{ClusterStatus, MemberStatus, NodeProblem},
+    cluster::{Checkpoint, ClusterStatus, MemberStatus, NodeProblem},
     diagnostics::Diagnostics,
     slow::SlowRequests,
 };
@@ -67,6 +67,8 @@ pub(super) struct Node {
     pub(super) cluster: ClusterStatus,
     /// The problems that this node sees at all nodes.
     pub(super) problems: Vec<NodeProblem>,
+    /// The checkpoints that this node knows of at all nodes.
+    pub(super) checkpoints: Vec<Checkpoint>,
     pub(super) metrics: Metrics,
     /// Fails without an admin token, and on older releases.
     pub(super) diagnostics: Result<Diagnostics, String>,
@@ -139,9 +141,10 @@ impl Survey {
         })
     }
 
-    /// Whether the node with this id has responded.
-    pub(super) fn responds(&self, node: u64) -> bool {
-        self.nodes.iter().any(|it| it.cluster.node == Some(node))
+    /// Whether the node with this id has responded, as a node of the cluster in `view`.
+    pub(super) fn responds(&self, view: &ClusterStatus, node: u64) -> bool {
+        let mut views = self.nodes.iter().map(|it| &it.cluster);
+        views.any(|it| it.node == Some(node) && it.cluster == view.cluster)
     }
 
     /// Returns the nodes that have sent their diagnostics.
@@ -217,6 +220,7 @@ impl Node {
             is_resharding,
             cluster,
             problems: overview.problems,
+            checkpoints: overview.checkpoints,
             partitions: overview.partitions,
             shard_bytes: overview.shard_bytes,
             metrics,

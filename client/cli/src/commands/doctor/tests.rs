@@ -64,6 +64,7 @@ fn healthy() -> Survey {
         shard_bytes: Vec::new(),
         cluster: view(n),
         problems: Vec::new(),
+        checkpoints: Vec::new(),
         metrics: Metrics(METRICS.to_owned()),
         diagnostics: Ok(from_value(diagnostics.clone()).expect("diagnostics")),
         asked_ms: NOW_MS..=NOW_MS,
@@ -281,6 +282,39 @@ fn cut_link_explains_an_unready_node() {
         "{text}"
     );
     assert!(!text.contains("not ready"), "{text}");
+}
+
+#[test]
+fn checkpoint_is_one_warning_however_many_nodes_know_it() {
+    let mut survey = healthy();
+    for node in &mut survey.nodes {
+        let checkpoint = json!({ "member": "n2", "path": "data/checkpoints/1" });
+        node.checkpoints = vec![from_value(checkpoint).expect("a checkpoint")];
+    }
+    let text = examine(&survey).to_string();
+    let expected = "warning  n2: there is a checkpoint in data/checkpoints/1\n";
+    assert!(text.starts_with(expected), "{text}");
+    assert!(text.ends_with("0 problems, 1 warning\n"), "{text}");
+}
+
+#[test]
+fn two_sides_of_a_recovery_are_no_fault_of_the_network() {
+    let mut examined = healthy();
+    for (node, side) in examined.nodes.iter_mut().zip([1, 1, 2]) {
+        node.cluster.cluster = Some(format!("{:016x}{side:016x}", 7));
+    }
+    examined.cluster = examined.nodes[0].cluster.clone();
+    examined.nodes[0].cluster.members[2].state = MemberState::Dead;
+    let mut reported = healthy();
+    lose_last_node(&mut reported, MemberState::Dead);
+    let problem = NodeProblem::new("n1", "other_cluster", "n3 is apart".into(), "Choose.");
+    reported.nodes[0].problems.push(problem);
+    for survey in [examined, reported] {
+        let text = examine(&survey).to_string();
+        assert!(text.contains("two clusters"), "{text}");
+        assert!(!text.contains("network"), "{text}");
+        assert!(text.ends_with("1 problem, 0 warnings\n"), "{text}");
+    }
 }
 
 #[test]

@@ -1,0 +1,216 @@
+//! `trandb cluster recover`: checks the endpoints, shows the plan, and recovers.
+//!
+//! Only the endpoints are asked. A copy of a cluster lists the addresses of its original, whose nodes have the same ids.
+//!
+//! Tests: `tests/it/recover.rs`.
+
+use std::{collections::BTreeMap, slice, time::Duration};
+
+use clap::Args;
+use futures_util::future::join_all;
+use indicatif::HumanDuration;
+use trandb_client::{
+    Client,
+    cluster::{ClusterOverview, RecoveryPlan},
+};
+use trandb_common::ErrorCode;
+
+use super::{Names, is_up};
+use crate::{
+    context::{Context, build_client},
+    failure::{Exit, Failure},
+    io::{escape, print::print, table::table},
+    options::global::Global,
+};
+
+const NEEDLESS: &str = "No group needs recovery: each has a leader, or can elect one.";
+
+const LOSS: &str = "Writes that the survivors lack are lost, even if they were acknowledged.";
+
+const NEXT_STEPS: &str = "The cluster is recovered. Next steps:
+1. Start the dead nodes again, or add new nodes. Until then a shard may have only one copy.
+2. Run `trandb cluster remove NAME` for each dead node that will not return.
+3. Look for checkpoints in `trandb cluster status`. A node that returns keeps its old data in a checkpoint.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Names of the members that are down or have lost their data
+    #[arg(value_name = "DEAD")]
+    dead: Vec<String>,
+
+    /// Carry out the plan, and accept the loss of data that only the dead members had
+    #[arg(long)]
+    yes: bool,
+
+    /// Accept that these shards lose all their keys, if no replica of them is left
+    #[arg(long, value_name = "SHARDS", value_delimiter = ',')]
+    allow_empty: Vec<u16>,
+}
+
+/// Recovers a cluster that has lost a majority. Without `--yes` it prints the plan, and fails.
+pub(crate) async fn recover(
+    context: &Context,
+    global: &Global,
+    options: &Recover,
+) -> Result<(), Failure> {
+    let (dead, allow_empty) = (&options.dead, &options.allow_empty);
+    let (client, view) = choose_endpoint(context, global, dead).await?;
+    let plan = match client.plan_recovery(dead, allow_empty).await {
+        Ok(plan) => Some(plan),
+        // An earlier release has no plans.
+        Err(error) if error.code() == Some(ErrorCode::MethodNotAllowed.as_str()) => None,
+        Err(error) => return Err(explain_refusal(error.into(), &view, options)),
+    };
+    if !options.yes && view.report.status.clustered {
+        let what = match plan {
+            Some(plan) if plan.groups.is_empty() => NEEDLESS.to_owned(),
+            Some(plan) => {
+                print(context, describe(&plan), &plan)?;
+                "nothing has changed: add --yes to carry out this plan".to_owned()
+            }
+            None => format!("{LOSS} Confirm with --yes that the named nodes are permanently dead"),
+        };
+        return Err(Failure::new(Exit::Refused, what));
+    }
+    let groups = client.recover_allowing_empty(dead, allow_empty).await?;
+    if groups.is_empty() {
+        return print(context, NEEDLESS, &groups);
+    }
+    let rows = groups.iter().map(|group| {
+        let state = state_or_empty(format!("in epoch {}", group.epoch), group.empty);
+        (Names(&view).of(group.node), state, group.shard)
+    });
+    let (table, effects) = (survivors_table(rows), effects(&plan.unwrap_or_default()));
+    print(
+        context,
+        format!("{table}{effects}\n\n{NEXT_STEPS}"),
+        &groups,
+    )
+}
+
+/// Returns a client of the surviving member with the newest map, and its view. Fails if a node in `dead` responds as a
+/// member of the same cluster, or if the other members belong to several clusters.
+async fn choose_endpoint(
+    context: &Context,
+    global: &Global,
+    dead: &[String],
+) -> Result<(Client, ClusterOverview), Failure> {
+    let requests = global.endpoint.iter().map(async |endpoint| {
+        let (credentials, endpoint) = (&context.credentials, slice::from_ref(endpoint));
+        let client = build_client(global, credentials, endpoint, global.retries, None)?;
+        let view = client.probe_cluster().await?;
+        Ok::<_, Failure>((client, view))
+    });
+    let (mut nodes, mut failures) = (Vec::new(), Vec::new());
+    for response in join_all(requests).await {
+        match response {
+            Ok(node) => nodes.push(node),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let dead_name = |view: &ClusterOverview| {
+        let node = view.report.status.node?;
+        let name = Names(view).of(node);
+        let is_named = |it: &String| escape::message(it) == name || *it == node.to_string();
+        dead.iter().any(is_named).then_some(name)
+    };
+    let chosen = nodes.iter().max_by_key(|(_, view)| {
+        let (status, is_survivor) = (&view.report.status, dead_name(view).is_none());
+        (status.node.is_some(), is_survivor, status.map_version)
+    });
+    let chosen = chosen.ok_or_else(|| Failure::most_telling(failures))?;
+    for (_, view) in nodes.iter().filter(|it| it.1.report.status.node.is_some()) {
+        let is_same_cluster = view.report.status.cluster == chosen.1.report.status.cluster;
+        let what = match (dead_name(view), is_same_cluster) {
+            (Some(name), true) => format!(
+                "{name} is not dead: it answers clients. Repair the network between the nodes, or stop {name}"
+            ),
+            (None, false) => "the endpoints belong to different clusters: name only the nodes of one in --endpoint".to_owned(),
+            _ => continue,
+        };
+        return Err(Failure::new(Exit::Refused, what));
+    }
+    Ok(chosen.clone())
+}
+
+/// Suggests the names for a command without any. The exit code of a command without `--yes` is always that of a refusal.
+fn explain_refusal(mut failure: Failure, view: &ClusterOverview, options: &Recover) -> Failure {
+    let members = view.report.status.members.iter().chain(&view.removed);
+    let absent: Vec<_> = members
+        .filter(|it| !is_up(it))
+        .map(|it| &*it.name)
+        .collect();
+    if failure.exit == Exit::Conflict && options.dead.is_empty() && !absent.is_empty() {
+        let names = absent.join(" ");
+        failure = failure.with_hint(format!(
+            "name the dead nodes: `trandb cluster recover {names}`"
+        ));
+    }
+    if failure.exit == Exit::Conflict && !options.yes {
+        failure.exit = Exit::Refused;
+    }
+    failure
+}
+
+fn describe(plan: &RecoveryPlan) -> String {
+    let rows = plan.groups.iter().map(|group| {
+        let state = match group.age_ms.map(Duration::from_millis) {
+            Some(age) => format!("current {} ago", HumanDuration(age)),
+            None => "of unknown age".to_owned(),
+        };
+        let survivor = escape::message(&group.survivor);
+        (survivor, state_or_empty(state, group.empty), group.shard)
+    });
+    let [admitted, dead] = [&plan.admitted, &plan.dead].map(|names| match names.len() {
+        0 => "none".to_owned(),
+        _ => escape::message(&names.join(" ")),
+    });
+    let (table, effects) = (survivors_table(rows), effects(plan));
+    format!(
+        "nodes that keep their data: {admitted}\nnodes that can only return empty: {dead}\n\n{table}{effects}"
+    )
+}
+
+fn state_or_empty(state: String, is_empty: bool) -> String {
+    if is_empty {
+        "EMPTY: ALL KEYS ARE LOST".to_owned()
+    } else {
+        state
+    }
+}
+
+/// Formats the losses of a recovery after an empty line.
+fn effects(plan: &RecoveryPlan) -> String {
+    let mut text = format!("\n{LOSS}");
+    if !plan.undone_shards.is_empty() {
+        text += "\nA resharding is undone. These shards are dropped, and the writes since their splits are lost: ";
+        text += &ranges(plan.undone_shards.iter().copied().map(Some).collect());
+    }
+    if plan.ends_rollback {
+        text += "\nThe protocol version rises: the cluster cannot go back to the previous release.";
+    }
+    text
+}
+
+/// Formats rows of a survivor, its replica's state and a group. Groups with the same survivor and state share a line.
+fn survivors_table(rows: impl Iterator<Item = (String, String, Option<u16>)>) -> String {
+    let mut lines = BTreeMap::<_, Vec<_>>::new();
+    for (survivor, state, group) in rows {
+        lines.entry((survivor, state)).or_default().push(group);
+    }
+    let lines = lines.into_iter();
+    let lines = lines.map(|((survivor, state), groups)| [survivor, state, ranges(groups)]);
+    table(["survivor", "replica", "shards"], &[], lines)
+}
+
+/// Formats groups as "members 0-3 7".
+fn ranges(mut groups: Vec<Option<u16>>) -> String {
+    groups.sort_unstable();
+    let runs = groups.chunk_by(|a, b| a.is_some_and(|a| a.checked_add(1) == *b));
+    let runs = runs.map(|run| match run {
+        [Some(first), .., Some(last)] => format!("{first}-{last}"),
+        [Some(shard)] => shard.to_string(),
+        _ => "members".to_owned(),
+    });
+    runs.collect::<Vec<_>>().join(" ")
+}
