@@ -75,17 +75,16 @@ fn plan_is_printed_and_changes_nothing() {
     assert_eq!(
         String::from_utf8_lossy(&ran.stdout),
         "\
-nodes that keep their data: n1 n4
-nodes that can only return empty: n2 n3
-
-survivor  replica                   shards
+survivor  replica                   groups
 n1        EMPTY: ALL KEYS ARE LOST  3
 n1        current 12 seconds ago    members 0-2 4-6 8-255
 n4        of unknown age            7
 
 Writes that the survivors lack are lost, even if they were acknowledged.
-A resharding is undone. These shards are dropped, and the writes since their splits are lost: 256-257
+These nodes can only return empty: n2 n3
+A resharding is undone, with all writes to these new shards: 256-257
 The protocol version rises: the cluster cannot go back to the previous release.
+
 "
     );
     assert!(ran.fails_with(4).contains("--yes"));
@@ -101,8 +100,7 @@ fn recovery_prints_its_effects_and_the_next_steps() {
     let n1 = node(Some(1), |_| {});
     let text = recover(&[&n1], "n2 n&3 --allow-empty 3 --yes").ok();
     for part in [
-        "n1        in epoch 2                members\n",
-        "n4        EMPTY: ALL KEYS ARE LOST  3\n",
+        "\nRecovered groups: members 3\n",
         "previous release",
         "`trandb cluster remove NAME`",
     ] {

@@ -25,9 +25,7 @@ use crate::{
 
 const NEEDLESS: &str = "No group needs recovery: each has a leader, or can elect one.";
 
-const LOSS: &str = "Writes that the survivors lack are lost, even if they were acknowledged.";
-
-const NEXT_STEPS: &str = "The cluster is recovered. Next steps:
+const NEXT_STEPS: &str = "Next steps:
 1. Start the dead nodes again, or add new nodes. Until then a shard may have only one copy.
 2. Run `trandb cluster remove NAME` for each dead node that will not return.
 3. Look for checkpoints in `trandb cluster status`. A node that returns keeps its old data in a checkpoint.";
@@ -61,14 +59,16 @@ pub(crate) async fn recover(
         Err(error) if error.code() == Some(ErrorCode::MethodNotAllowed.as_str()) => None,
         Err(error) => return Err(explain_refusal(error.into(), &view, options)),
     };
+    // With `--yes`, the only JSON is the result.
+    let is_shown = |it: &&RecoveryPlan| !(it.groups.is_empty() || options.yes && context.json);
+    if let Some(plan) = plan.as_ref().filter(is_shown) {
+        print(context, describe(plan), plan)?;
+    }
     if !options.yes && view.report.status.clustered {
         let what = match plan {
-            Some(plan) if plan.groups.is_empty() => NEEDLESS.to_owned(),
-            Some(plan) => {
-                print(context, describe(&plan), &plan)?;
-                "nothing has changed: add --yes to carry out this plan".to_owned()
-            }
-            None => format!("{LOSS} Confirm with --yes that the named nodes are permanently dead"),
+            Some(plan) if plan.groups.is_empty() => NEEDLESS,
+            Some(_) => "nothing has changed: add --yes to carry out this plan",
+            None => "writes that only the dead nodes had will be lost: confirm with --yes",
         };
         return Err(Failure::new(Exit::Refused, what));
     }
@@ -76,16 +76,9 @@ pub(crate) async fn recover(
     if groups.is_empty() {
         return print(context, NEEDLESS, &groups);
     }
-    let rows = groups.iter().map(|group| {
-        let state = state_or_empty(format!("in epoch {}", group.epoch), group.empty);
-        (Names(&view).of(group.node), state, group.shard)
-    });
-    let (table, effects) = (survivors_table(rows), effects(&plan.unwrap_or_default()));
-    print(
-        context,
-        format!("{table}{effects}\n\n{NEXT_STEPS}"),
-        &groups,
-    )
+    let shards = ranges(groups.iter().map(|group| group.shard).collect());
+    let text = format!("Recovered groups: {shards}\n\n{NEXT_STEPS}");
+    print(context, text, &groups)
 }
 
 /// Returns a client of the surviving member with the newest map, and its view. Fails if a node in `dead` responds as a
@@ -152,55 +145,35 @@ fn explain_refusal(mut failure: Failure, view: &ClusterOverview, options: &Recov
     failure
 }
 
+/// Formats a plan. Groups with the same survivor and the same age share a line.
 fn describe(plan: &RecoveryPlan) -> String {
-    let rows = plan.groups.iter().map(|group| {
-        let state = match group.age_ms.map(Duration::from_millis) {
+    let mut rows = BTreeMap::<_, Vec<_>>::new();
+    for group in &plan.groups {
+        let age = match group.age_ms.map(Duration::from_millis) {
+            _ if group.empty => "EMPTY: ALL KEYS ARE LOST".to_owned(),
             Some(age) => format!("current {} ago", HumanDuration(age)),
             None => "of unknown age".to_owned(),
         };
         let survivor = escape::message(&group.survivor);
-        (survivor, state_or_empty(state, group.empty), group.shard)
-    });
-    let [admitted, dead] = [&plan.admitted, &plan.dead].map(|names| match names.len() {
-        0 => "none".to_owned(),
-        _ => escape::message(&names.join(" ")),
-    });
-    let (table, effects) = (survivors_table(rows), effects(plan));
-    format!(
-        "nodes that keep their data: {admitted}\nnodes that can only return empty: {dead}\n\n{table}{effects}"
-    )
-}
-
-fn state_or_empty(state: String, is_empty: bool) -> String {
-    if is_empty {
-        "EMPTY: ALL KEYS ARE LOST".to_owned()
-    } else {
-        state
+        rows.entry((survivor, age)).or_default().push(group.shard);
     }
-}
-
-/// Formats the losses of a recovery after an empty line.
-fn effects(plan: &RecoveryPlan) -> String {
-    let mut text = format!("\n{LOSS}");
+    let rows = rows.into_iter();
+    let rows = rows.map(|((survivor, age), groups)| [survivor, age, ranges(groups)]);
+    let mut text = table(["survivor", "replica", "groups"], &[], rows);
+    text += "\nWrites that the survivors lack are lost, even if they were acknowledged.\n";
+    if !plan.dead.is_empty() {
+        let dead = escape::message(&plan.dead.join(" "));
+        text = format!("{text}These nodes can only return empty: {dead}\n");
+    }
     if !plan.undone_shards.is_empty() {
-        text += "\nA resharding is undone. These shards are dropped, and the writes since their splits are lost: ";
-        text += &ranges(plan.undone_shards.iter().copied().map(Some).collect());
+        let shards = ranges(plan.undone_shards.iter().copied().map(Some).collect());
+        text += "A resharding is undone, with all writes to these new shards: ";
+        text = format!("{text}{shards}\n");
     }
     if plan.ends_rollback {
-        text += "\nThe protocol version rises: the cluster cannot go back to the previous release.";
+        text += "The protocol version rises: the cluster cannot go back to the previous release.\n";
     }
     text
-}
-
-/// Formats rows of a survivor, its replica's state and a group. Groups with the same survivor and state share a line.
-fn survivors_table(rows: impl Iterator<Item = (String, String, Option<u16>)>) -> String {
-    let mut lines = BTreeMap::<_, Vec<_>>::new();
-    for (survivor, state, group) in rows {
-        lines.entry((survivor, state)).or_default().push(group);
-    }
-    let lines = lines.into_iter();
-    let lines = lines.map(|((survivor, state), groups)| [survivor, state, ranges(groups)]);
-    table(["survivor", "replica", "shards"], &[], lines)
 }
 
 /// Formats groups as "members 0-3 7".
