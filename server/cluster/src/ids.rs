@@ -86,14 +86,14 @@ impl Epoch {
         Self(Self::FIRST.0 + (members_epoch.0 - Self::FIRST.0) * Self::RECOVERY_GAP)
     }
 
-    /// Returns the epoch of a child that may exist from before this epoch of the members group: 1, 500,001 and so on.
+    /// Returns the epoch of a child that this epoch of the members group has yet to found: 1, 500,001 and so on.
     #[must_use]
     pub fn inherited_in(members_epoch: Self) -> Self {
         let founding = Self::founding_in(members_epoch);
         Self(founding.0.saturating_sub(Self::RECOVERY_GAP / 2)).max(Self::FIRST)
     }
 
-    /// Whether a group in this epoch is a child that may exist from before a recovery of the members group.
+    /// Whether this is an [inherited](Self::inherited_in) epoch, in which no replica runs.
     pub fn is_inherited(self) -> bool {
         self.0 % Self::RECOVERY_GAP == Self::FIRST.0 + Self::RECOVERY_GAP / 2
     }
@@ -126,7 +126,7 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// A cluster: a random number, drawn when it is bootstrapped.
+/// A cluster: a random number, drawn when it is bootstrapped. A [recovery](crate::recovery) draws its second half again.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -135,6 +135,11 @@ pub struct ClusterId(pub u128);
 impl ClusterId {
     /// No cluster: of a node that has not joined one.
     pub const NONE: Self = Self(0);
+
+    /// The id of the database: the first half, which the cluster's successors keep.
+    pub fn database(self) -> u128 {
+        self.0 >> 64
+    }
 }
 
 impl fmt::Display for ClusterId {

@@ -16,6 +16,7 @@ pub mod limits;
 pub mod node;
 pub mod node_health;
 pub mod peer;
+pub mod recovery;
 pub mod replicated;
 pub mod timeline;
 pub mod transport;

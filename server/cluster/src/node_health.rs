@@ -47,6 +47,9 @@ pub struct HealthReport {
     /// The memory that is left below its ceiling, in bytes. It stands beside the report too.
     #[serde(skip)]
     pub headroom: Option<u64>,
+    /// The paths of its checkpoints. They stand beside the report too.
+    #[serde(skip)]
+    pub checkpoints: Vec<String>,
 }
 
 /// A node's attempts to hand a group to its preferred leader.
@@ -94,7 +97,7 @@ pub enum SplitObstacle {
     AbortsFull,
     /// The budget for outcomes has no room for copies of those from before the partitions.
     OutcomesFull,
-    /// The cluster was recovered, and this shard has no second copy.
+    /// From release `7c92d88c`: the cluster was recovered, and this shard has no second copy.
     SoleCopy(ShardId),
 }
 

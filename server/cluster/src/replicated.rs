@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, Either};
 use tokio::time::Sleep;
 use trandb_common::{
     Key, Partitioning,
-    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup},
+    wire::cluster::{ClusterOverview, ClusterReport, ClusterStatus, RecoveredGroup, RecoveryPlan},
 };
 use trandb_database::{
     ceiling::Ceiling,
@@ -112,7 +112,7 @@ impl From<RequestError> for ShardError {
 /// The shortest timeout of an operation, since its shard may have to elect a leader first.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 
-/// The shortest timeout of a recovery. It asks all nodes about ten times, and each time waits 1 s for silent ones.
+/// The shortest timeout of a recovery. It may wait for silent nodes several times, and for an election.
 const RECOVERY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 
 impl Shards for ReplicatedShards {
@@ -301,20 +301,17 @@ impl ClusterAdmin for ReplicatedShards {
     ) -> BoxFuture<'a, Result<Vec<RecoveredGroup>, AdminError>> {
         let deadline = deadline.max(Instant::now() + RECOVERY_TIMEOUT_MIN);
         Box::pin(async move {
-            let recovered = self
-                .joined_node()?
-                .recover(dead, may_start_empty, deadline)
-                .await?;
+            let recovered = self.node.recover(dead, may_start_empty, deadline).await?;
             Ok(recovered.into_iter().map(Into::into).collect())
         })
     }
 
     fn plan_recovery<'a>(
         &'a self,
-        _: &'a [String],
-        _: &'a [ShardId],
-    ) -> BoxFuture<'a, Result<trandb_common::wire::cluster::RecoveryPlan, AdminError>> {
-        Box::pin(std::future::ready(Err(AdminError::NotMember)))
+        dead: &'a [String],
+        may_start_empty: &'a [ShardId],
+    ) -> BoxFuture<'a, Result<RecoveryPlan, AdminError>> {
+        Box::pin(self.node.plan_recovery(dead, may_start_empty))
     }
 
     fn call_members(&self) -> BoxFuture<'_, Vec<(u64, bool)>> {

@@ -126,11 +126,8 @@ pub enum Refusal {
     /// The node has no room for the entries.
     #[error("the node's disk is full")]
     DiskFull,
-    /// The two nodes have [diverged](crate::timeline).
-    #[error(
-        "the nodes were recovered apart from each other, and hold different data: back up the side that you give up, \
-         and restart its nodes with empty data directories"
-    )]
+    /// The two nodes are in different [timelines](crate::timeline).
+    #[error("the nodes were recovered apart from each other")]
     Diverged,
 }
 

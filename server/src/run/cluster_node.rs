@@ -1,6 +1,9 @@
 //! The life of a process that is a node of a cluster.
 
-use std::{future::pending, num::NonZeroU16, path::Path, sync::Arc};
+use std::{
+    env, future::pending, num::NonZeroU16, os::unix::process::CommandExt as _, path::Path,
+    process::Command, sync::Arc,
+};
 
 use anyhow::Context as _;
 use tokio::{net::TcpListener, sync::SetOnce, time::Instant};
@@ -17,12 +20,16 @@ use trandb_database::{
 use trandb_engine::Layout;
 use trandb_startup::node::{exit_error, log_joined, node_config, open_node};
 use trandb_storage::Fsync;
+use trandb_telemetry::logging;
 
 use super::serving::{End, serve_database};
 use crate::{
     http::{Layers, ServerShards},
     peer_network::PeerNetwork,
 };
+
+/// Passes the addresses of a successor to the next process, since a node may have no data directory.
+const SUCCESSOR_VARIABLE: &str = "_TRANDB_SUCCESSOR";
 
 pub(super) async fn serve_cluster_node(
     config: &Config,
@@ -34,6 +41,9 @@ pub(super) async fn serve_cluster_node(
     let (peer_listen, name) = (member.peer_listen, member.info.name.clone());
     let mut node_config = node_config(config, limits, member);
     node_config.settings.ceiling = ceiling;
+    if let Ok(addresses) = env::var(SUCCESSOR_VARIABLE) {
+        node_config.join_successor(&addresses);
+    }
     let stored = directory.map(|directory| open_node(config, limits, &node_config, directory));
     let stored = stored.transpose()?;
     let expected = stored.as_ref().and_then(StoredNode::founding_layout);
@@ -64,11 +74,30 @@ pub(super) async fn serve_cluster_node(
         directory: directory.map(|(path, _)| path),
     };
     let mut served = process.serve(expected, None).await;
-    if let Ok(Some((layout, listener))) = served {
+    if let Ok(Next::Layout(layout, listener)) = served {
         served = process.serve(layout, Some(listener)).await;
     }
     node.stop(Instant::now() + config.drain_timeout).await;
-    served.map(drop)
+    let Next::Rejoin = served? else {
+        return Ok(());
+    };
+    layers.flush().await;
+    logging::flush();
+    let mut again = Command::new(env::current_exe()?);
+    let again = again.args(env::args_os().skip(1));
+    let error = again
+        .envs(node.successor().map(|it| (SUCCESSOR_VARIABLE, it)))
+        .exec();
+    Err(error).context("cannot restart to join the recovered cluster: start this server again")
+}
+
+/// The step after a node has stopped serving its clients.
+enum Next {
+    Exit,
+    /// It serves this layout at the same socket.
+    Layout(Layout, TcpListener),
+    /// The program replaces itself, and joins the successor of its cluster as an empty node.
+    Rejoin,
 }
 
 /// Whether a cluster that has begun with `founding` may have `count` shards.
@@ -92,11 +121,7 @@ impl Process<'_> {
     /// Probes need an answer before the node has found its cluster, so `layout` may be a guess. If the guess is wrong
     /// and `--shards` allows the cluster's layout, returns that layout and the socket for clients. In that case no
     /// request has reached a shard.
-    async fn serve(
-        &self,
-        layout: Layout,
-        listener: Option<TcpListener>,
-    ) -> anyhow::Result<Option<(Layout, TcpListener)>> {
+    async fn serve(&self, layout: Layout, listener: Option<TcpListener>) -> anyhow::Result<Next> {
         let Self { config, node, .. } = *self;
         let shards = ReplicatedShards::new(node.clone(), layout);
         let (open, corrected) = (shards.open(), SetOnce::new());
@@ -136,7 +161,7 @@ impl Process<'_> {
         };
         let shutdown = async {
             tokio::select! {
-                () = self.removed() => {}
+                () = self.dismissed() => {}
                 _ = corrected.wait() => {}
             }
         };
@@ -146,18 +171,24 @@ impl Process<'_> {
         let (shutdown, fatal) = (Box::pin(shutdown), Box::pin(fatal));
         let end =
             serve_database(config, self.limits, self.layers, service, shutdown, fatal).await?;
-        Ok(match end {
-            End::Shutdown(listener) => corrected.get().map(|layout| (*layout, listener)),
-            End::Signal => None,
+        Ok(match (end, corrected.get()) {
+            (End::Shutdown(listener), Some(layout)) => Next::Layout(*layout, listener),
+            (End::Shutdown(_), None) if node.exit_reason().await == ExitReason::Rejoin => {
+                Next::Rejoin
+            }
+            _ => Next::Exit,
         })
     }
 
-    async fn removed(&self) {
+    async fn dismissed(&self) {
         match self.node.exit_reason().await {
             ExitReason::Removed if self.directory.is_some() => info!(
                 "shutting down: removed from the cluster. To join again, start with an empty data directory"
             ),
             ExitReason::Removed => info!("shutting down: removed from the cluster"),
+            ExitReason::Rejoin => {
+                info!("restarting: this node joins the recovered cluster without its data")
+            }
             _ => pending().await,
         }
     }

@@ -101,7 +101,7 @@ pub fn exit_error(
         None => "restart this server".to_owned(),
     };
     Some(match reason {
-        ExitReason::Removed => return None,
+        ExitReason::Removed | ExitReason::Rejoin => return None,
         ExitReason::Superseded(_) => anyhow!(
             "a new node has replaced this one: was another server started with --name {name}?"
         ),
@@ -114,24 +114,16 @@ pub fn exit_error(
             "{name} has moved to another address with a copy of this data directory, so this one is outdated: \
              see `trandb cluster status`, and do not start it again. If the other one is lost, {start_empty}"
         ),
-        ExitReason::LostSplit => anyhow!(
-            "an earlier release has recovered the cluster without {name}, and may have undone a resharding that \
-             {name} has seen. This node's shards could destroy newer writes, so it must join without them: \
-             {start_empty}. If the cluster lacks a shard, first read \"After a recovery by an earlier release\" in the \
-             manual's page on recovery and upgrades"
-        ),
         ExitReason::ReplicaFailed(group) => anyhow!(
             "the replica of {group} has failed, see the log above: {start_empty} to get a new one"
         ),
-        ExitReason::Overtaken => anyhow!(
-            "{name} has survived a recovery, but the dead nodes have returned and run without it. Each side may \
-             have writes that the other lacks, and both keep their data until you choose. The returned node may \
-             also be an earlier survivor that you have given up. To keep this node's data, stop the nodes that \
-             have returned, delete the lines `overtaken` and `checksum` from the file FORMAT in this data \
-             directory, and start this server before them. Give up this node's data only if those nodes have the \
-             data that you want, and `trandb cluster status` there shows a leader for every group: then \
-             {start_empty}"
-        ),
+        ExitReason::OtherCluster { ours, theirs } if ours.database() == theirs.database() => {
+            anyhow!(
+                "{name} has survived a recovery, but the dead nodes have returned and run without it, so there are two \
+             clusters. To keep this node's data, stop those nodes and start this server before them. To keep their \
+             data, {start_empty}"
+            )
+        }
         ExitReason::UnsupportedProtocol(version) if version < SUPPORTED.oldest => anyhow!(
             "other nodes use protocol version {version}, and this release needs at least {}: first upgrade all nodes \
              to release {PREVIOUS_RELEASE}, and start them without --hold-version. If all nodes have data \

@@ -82,6 +82,7 @@ use crate::{
     cluster_map::Registration,
     ids::{ClusterId, GroupId, NodeId},
     node_health::{HealthReport, NodeHealth, Obstacles, Transfer},
+    recovery::{RecoveryRequest, Report},
     timeline::TimelinePoint,
 };
 
@@ -128,6 +129,8 @@ pub enum BootstrapRequest {
         /// The sender's member name.
         name: String,
     },
+    /// A step of a recovery. A release before version 14 refuses it as malformed.
+    Recovery(RecoveryRequest),
 }
 
 /// The response to a [`BootstrapRequest`].
@@ -182,9 +185,10 @@ pub enum BootstrapResponse {
     UnsupportedProtocol(ProtocolVersion),
     /// No node asks for this. It keeps the positions of the later variants.
     Probed(Box<BootstrapResponse>, HealthReport),
-    /// To `ProbeWithObstacles`, before version 13: the response to `Discover`, the receiver's report, and its obstacles.
+    /// No node sends this. It keeps the positions of the later variants.
     ProbedWithObstacles(Box<BootstrapResponse>, HealthReport, Obstacles),
-    /// To `ProbeWithObstacles`: the same, the transfers, and the headroom.
+    /// To `ProbeWithObstacles`: the response to `Discover`, the receiver's report, its obstacles, its transfers, and its
+    /// headroom.
     ProbedWithTransfers(
         Box<BootstrapResponse>,
         HealthReport,
@@ -192,9 +196,36 @@ pub enum BootstrapResponse {
         BTreeMap<GroupId, Transfer>,
         Option<u64>,
     ),
-    /// To `Identify`: the receiver is starting from a directory with this latest recovery. An earlier release cannot
-    /// read it, which has the effect of `TryAgain`.
+    /// To `Identify`, from release `7c92d88c`: the receiver is starting.
     Restarting(TimelinePoint),
+    /// To `ProbeWithObstacles`: the response, and the paths of the receiver's checkpoints. Needs version 14.
+    WithCheckpoints(Box<BootstrapResponse>, Vec<String>),
+    /// To `Recovery`: the receiver's state after that step.
+    Report(Box<Report>),
+}
+
+impl BootstrapResponse {
+    /// Splits the response to a probe into the response to `Discover`, and the whole report if there is one.
+    pub(crate) fn split_report(self) -> (Self, Option<HealthReport>) {
+        match self {
+            Self::ProbedWithTransfers(response, mut report, obstacles, transfers, headroom) => {
+                (report.obstacles, report.transfers, report.headroom) =
+                    (obstacles, transfers, headroom);
+                (*response, Some(report))
+            }
+            Self::WithCheckpoints(response, checkpoints) => {
+                let (response, report) = response.split_report();
+                (
+                    response,
+                    report.map(|report| HealthReport {
+                        checkpoints,
+                        ..report
+                    }),
+                )
+            }
+            response => (response, None),
+        }
+    }
 }
 
 /// A node that belongs to no cluster yet.

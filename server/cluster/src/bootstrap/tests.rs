@@ -267,7 +267,9 @@ impl World {
                         bootstrapper.handle_discover(&name, abandoned, None, NodeHealth::default())
                     }
                     BootstrapRequest::Pledge { to, plan } => bootstrapper.handle_pledge(to, plan),
-                    BootstrapRequest::Identify => unreachable!("only members send it"),
+                    BootstrapRequest::Identify | BootstrapRequest::Recovery(_) => {
+                        unreachable!("only members send it")
+                    }
                     // The cluster always has a quorum here.
                     BootstrapRequest::Register(_) => match bootstrapper.member() {
                         Some((plan, _)) => BootstrapResponse::Registered {

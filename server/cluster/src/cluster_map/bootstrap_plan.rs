@@ -23,7 +23,7 @@ pub struct InitialMember {
 /// A proposed cluster: its configuration and its initial members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct BootstrapPlan {
-    /// The cluster's id: the incarnation of the initiator.
+    /// The cluster's id: the incarnation of the initiator, until a recovery draws another one.
     pub cluster: ClusterId,
     /// The configuration of the cluster.
     pub config: ClusterConfig,

@@ -21,7 +21,7 @@ use crate::{
 pub enum MapCommand {
     /// Assigns a node id to a process that has started.
     Register(Registration),
-    /// Marks a node that shuts down as planned.
+    /// Before version 14: marks a node that shuts down as planned.
     Leave {
         /// The node.
         node: NodeId,
@@ -47,7 +47,7 @@ pub enum MapCommand {
         /// The node whose replica continues.
         survivor: NodeId,
     },
-    /// Marks a node that has restarted with its data as up.
+    /// Before version 14: marks a node that has restarted with its data as up.
     Return {
         /// The node.
         node: NodeId,
@@ -88,21 +88,24 @@ pub enum MapCommand {
     /// Founds the [unsettled child](super::ClusterMap::unsettled_child), without the absent members. Its parent has not
     /// decided the split in this epoch of the cluster.
     FoundChild(Epoch, ShardId, BTreeSet<NodeId>),
-    /// Ends the [settling](super::ClusterMap::is_settling). In this epoch of the cluster, each of this many shards has
-    /// told its splits.
+    /// From release `7c92d88c`: ends the [settling](super::ClusterMap::is_settling) in this epoch, with this many shards.
     Settle(Epoch, NonZeroU16),
-    /// Takes the last [`Settle`](Self::Settle) back. Only replicas from before it are left.
+    /// From release `7c92d88c`: takes the last [`Settle`](Self::Settle) back.
     Unsettle,
-    /// Records an operator's recovery that has restarted no group. It raises the cluster's epoch like any other.
+    /// From release `7c92d88c`: records an operator's recovery that has restarted no group.
     RaiseEpoch,
     /// Like [`Recover`](Self::Recover), with the log of the survivor.
     RecoverFrom(ShardId, NodeId, SurvivorLog),
+    /// The process of a node with this number is up at these addresses. Without them it shuts down as planned.
+    Announce(NodeId, u64, Option<NodeInfo>),
+    /// Bars calls to these nodes until they announce themselves. The original of this copied cluster may run there.
+    LeaveBehind(BTreeSet<NodeId>),
 }
 
 /// The log of a survivor, when it was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SurvivorLog {
-    /// The epoch of the log.
+    /// The epoch of the log; the default if the shard has restarted without all its keys.
     pub(crate) epoch: Epoch,
     /// Its last entry.
     pub(crate) last: LogPosition,

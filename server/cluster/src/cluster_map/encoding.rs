@@ -3,13 +3,16 @@
 //! The fields of protocol version 12 have fixed places. A list of [tagged fields](Field) follows them, unless it is
 //! empty. So a map that uses nothing later has the bytes that the previous release expects.
 
-use std::{collections::BTreeMap, num::NonZeroU8};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU8,
+};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use trandb_engine::ShardId;
 
 use super::{ClusterMap, SurvivorLog};
-use crate::timeline::Timelines;
+use crate::{ids::NodeId, timeline::Timelines};
 
 /// Stands in place of the number of replicas, which is never 0. All fields of version 12 then follow.
 const ALL_FIELDS: u8 = 0;
@@ -19,6 +22,26 @@ const ALL_FIELDS: u8 = 0;
 enum Field {
     Timelines(Timelines),
     SurvivorLogs(BTreeMap<ShardId, SurvivorLog>),
+    OldNodes(BTreeSet<NodeId>),
+    LeftBehind(BTreeSet<NodeId>),
+    Processes(BTreeMap<NodeId, u64>),
+}
+
+/// A map within a message. The map's own `Serialize` has only its first fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WholeMap(pub Box<ClusterMap>);
+
+impl Serialize for WholeMap {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.encode().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for WholeMap {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let map = ClusterMap::decode(&Vec::deserialize(deserializer)?);
+        Ok(Self(Box::new(map.map_err(D::Error::custom)?)))
+    }
 }
 
 impl ClusterMap {
@@ -41,11 +64,15 @@ impl ClusterMap {
     }
 
     fn fields_in_use(&self) -> Vec<Field> {
-        let timelines = (!self.timelines.is_empty()).then(|| self.timelines.clone());
-        let logs = (!self.survivor_logs.is_empty()).then(|| self.survivor_logs.clone());
+        fn used<T: Default + PartialEq + Clone>(value: &T) -> Option<T> {
+            (*value != T::default()).then(|| value.clone())
+        }
         let fields = [
-            timelines.map(Field::Timelines),
-            logs.map(Field::SurvivorLogs),
+            used(&self.timelines).map(Field::Timelines),
+            used(&self.survivor_logs).map(Field::SurvivorLogs),
+            used(&self.old_nodes).map(Field::OldNodes),
+            used(&self.left_behind).map(Field::LeftBehind),
+            used(&self.processes).map(Field::Processes),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -79,6 +106,9 @@ impl ClusterMap {
             match field {
                 Field::Timelines(timelines) => self.timelines = timelines,
                 Field::SurvivorLogs(logs) => self.survivor_logs = logs,
+                Field::OldNodes(nodes) => self.old_nodes = nodes,
+                Field::LeftBehind(nodes) => self.left_behind = nodes,
+                Field::Processes(processes) => self.processes = processes,
             }
         }
         Ok(())

@@ -10,8 +10,7 @@
 //! | command | unknown name | same incarnation | name has another owner | otherwise |
 //! |---|---|---|---|---|
 //! | `Register` | a new member, or `Full` | `Registered`, no change | `WrongPredecessor` | a new node id; the predecessor is dead |
-//! | `Leave` | | | no change | the member has left |
-//! | `Return` | | | no change | the member is up |
+//! | `Announce` | | | no change | the member has left or is up, unless a later process has announced itself |
 //! | `SetLiveness` | | | no change | the member is dead, or up again |
 //! | `Remove` | | | no change | `Removed`, or `LastMember` |
 //!
@@ -20,8 +19,8 @@
 //!
 //! `Recover` starts a new epoch of a shard that has lost its quorum, from one replica. The command
 //! names the epoch, so only one of two concurrent recoveries succeeds; the other one gets
-//! `StaleEpoch`. The members group itself has no quorum to commit such a command:
-//! [`ClusterMap::begin_epoch`] restarts it instead.
+//! `StaleEpoch`. An operator's [recovery](crate::recovery) needs no command: it computes the first map of
+//! the cluster's `successor`.
 //!
 //! `Reshard` and `RecordShards` lead the splits of shards (`resharding`). A split is recorded only in the
 //! epoch of the cluster in which it was seen (`epochs`).
@@ -53,10 +52,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 use trandb_common::Partitioning;
-use trandb_database::protocol::ProtocolVersion;
+use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion};
 use trandb_engine::ShardId;
 
 use crate::{
+    codec::encode,
     group::{Restart, StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
     limits::{MEMBERS_MAX, NODE_TEXT_BYTES_MAX, PREDECESSORS_MAX, REMOVED_MEMBERS_MAX},
@@ -72,6 +72,8 @@ mod epochs;
 mod partitions;
 mod placement;
 mod resharding;
+mod settlements;
+mod successor;
 mod survivor_logs;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -79,12 +81,10 @@ pub(crate) mod tests;
 pub use bootstrap_plan::{BootstrapPlan, IncarnationId, InitialMember};
 pub use cluster_config::ClusterConfig;
 pub use command::{MapCommand, MapReply, Registration, SurvivorLog};
+pub use encoding::WholeMap;
 use placement::PlacementNode;
 use resharding::Resharding;
-
-/// The number of node ids that a recovery of the members group skips. The lost majority may have
-/// assigned some of them, and no two processes may share one.
-const RECOVERY_NODE_ID_GAP: u64 = 1_000;
+pub use successor::Side;
 
 /// The first stored version in which a removed member is departing.
 const DEPARTURES: ProtocolVersion = ProtocolVersion(7);
@@ -193,6 +193,15 @@ pub struct ClusterMap {
     timelines: Timelines,
     #[serde(skip)]
     survivor_logs: BTreeMap<ShardId, SurvivorLog>,
+    /// The nodes that a recovery has left out.
+    #[serde(skip)]
+    old_nodes: BTreeSet<NodeId>,
+    /// The nodes whose listed addresses belong to the original of this copied cluster.
+    #[serde(skip)]
+    left_behind: BTreeSet<NodeId>,
+    /// The last process of each member that has announced itself.
+    #[serde(skip)]
+    processes: BTreeMap<NodeId, u64>,
 }
 
 impl ClusterMap {
@@ -232,6 +241,9 @@ impl ClusterMap {
             leader_zone: String::new(),
             timelines: Timelines::default(),
             survivor_logs: BTreeMap::new(),
+            old_nodes: BTreeSet::new(),
+            left_behind: BTreeSet::new(),
+            processes: BTreeMap::new(),
         };
         map.place_groups();
         map
@@ -444,9 +456,38 @@ impl ClusterMap {
         let member = self.members.get_mut(&info.name);
         if let Some(member) = member.filter(|member| member.node == node) {
             (member.state, member.info) = (MemberState::Up, info.clone());
+            self.left_behind.remove(&node);
             self.place_groups();
             self.version += 1;
         }
+        MapReply::Ack
+    }
+
+    /// The number of the last process of `node` that has announced itself, and whether the node has left.
+    pub(crate) fn last_process(&self, node: NodeId) -> (u64, bool) {
+        let has_left = |member: &Member| member.state == MemberState::Left;
+        let process = self.processes.get(&node).copied().unwrap_or(0);
+        (process, self.member(node).is_some_and(has_left))
+    }
+
+    /// A process returns before it leaves, so its leave outranks its return.
+    fn announce(&mut self, node: NodeId, process: u64, info: Option<&NodeInfo>) -> MapReply {
+        if (process, info.is_none()) < self.last_process(node) {
+            return MapReply::Ack;
+        }
+        let members = self.node_ids();
+        self.processes.insert(node, process);
+        self.processes.retain(|node, _| members.contains(node));
+        self.version += 1;
+        match info {
+            Some(info) => self.mark_returned(node, info),
+            None => self.leave(node),
+        }
+    }
+
+    fn leave_behind(&mut self, nodes: &BTreeSet<NodeId>) -> MapReply {
+        self.left_behind.extend(nodes);
+        self.version += 1;
         MapReply::Ack
     }
 
@@ -478,7 +519,7 @@ impl ClusterMap {
 
     fn set_liveness(&mut self, node: NodeId, dead: bool) -> MapReply {
         let mut members = self.members.values_mut();
-        let member = members.find(|one| one.node == node);
+        let member = members.find(|one| one.node == node && !self.old_nodes.contains(&node));
         if let Some(member) = member.filter(|one| (one.state == MemberState::Dead) != dead) {
             member.state = if dead {
                 MemberState::Dead
@@ -524,16 +565,6 @@ impl ClusterMap {
             self.version += 1;
         }
         MapReply::Ack
-    }
-
-    /// Starts an epoch of the members group after the loss of its quorum, from the replica of
-    /// `survivor`.
-    pub fn begin_epoch(&mut self, epoch: Epoch, survivor: NodeId) {
-        self.begin_timeline(epoch, survivor);
-        (self.members_group.epoch, self.members_group.survivor) = (epoch, survivor);
-        self.last_node_id = NodeId(self.last_node_id.0 + RECOVERY_NODE_ID_GAP);
-        self.unsettle_next_child();
-        self.version += 1;
     }
 
     fn recover(&mut self, shard: ShardId, epoch: Epoch, survivor: NodeId) -> MapReply {
@@ -591,9 +622,12 @@ impl StateLifecycle<ClusterMap> for BootstrapPlan {
         ClusterMap::new(self)
     }
 
+    /// The first map of a successor has its epoch already.
     fn begin_epoch(&self, map: &mut ClusterMap, restart: Restart, survivor: NodeId) {
-        map.protocol = map.protocol.max(restart.protocol.unwrap_or_default());
-        map.begin_epoch(restart.epoch, survivor);
+        if map.members_group.epoch < restart.epoch {
+            map.protocol = map.protocol.max(restart.protocol.unwrap_or_default());
+            map.begin_epoch(restart.epoch, survivor);
+        }
     }
 }
 
@@ -621,7 +655,7 @@ impl StateMachine for ClusterMap {
             MapCommand::RecordShards(_)
             | MapCommand::RecordShardsWithout(..)
             | MapCommand::RecordPartitionedShards(..)
-                if self.history().announced().has_recovery() =>
+                if self.protocol >= CLUSTER_EPOCHS && self.cluster_epoch() > Epoch::FIRST =>
             {
                 MapReply::Invalid
             }
@@ -656,50 +690,20 @@ impl StateMachine for ClusterMap {
             MapCommand::RecoverFrom(shard, survivor, log) => {
                 self.recover_from(*shard, *survivor, *log)
             }
+            MapCommand::Announce(node, process, info) => {
+                self.announce(*node, *process, info.as_ref())
+            }
+            MapCommand::LeaveBehind(nodes) => self.leave_behind(nodes),
         }
     }
 
     fn command_bytes(command: &MapCommand) -> usize {
-        /// The size of a command without its texts.
+        /// The size of a command in memory, beside its encoding.
         const COMMAND_BYTES: usize = 256;
-        match command {
-            MapCommand::RaiseProtocol { members, .. }
-            | MapCommand::ReshardWithout(_, members)
-            | MapCommand::FoundChild(_, _, members)
-            | MapCommand::RecordShardsWithout(_, members) => {
-                COMMAND_BYTES + size_of::<NodeId>() * members.len()
-            }
-            MapCommand::ReshardPartitioned(_, members, patterns)
-            | MapCommand::RecordPartitionedShards(_, members, patterns)
-            | MapCommand::RecordShardsIn(_, _, members, patterns) => {
-                COMMAND_BYTES + size_of::<NodeId>() * members.len() + patterns.to_string().len()
-            }
-            MapCommand::Register(Registration { info, .. }) | MapCommand::Return { info, .. } => {
-                let NodeInfo {
-                    name,
-                    peer_addr,
-                    client_addr,
-                    zone,
-                } = info;
-                COMMAND_BYTES + name.len() + peer_addr.len() + client_addr.len() + zone.len()
-            }
-            MapCommand::SetLeaderZone(zone) => COMMAND_BYTES + zone.len(),
-            MapCommand::Leave { .. }
-            | MapCommand::SetLiveness { .. }
-            | MapCommand::Remove { .. }
-            | MapCommand::Retire { .. }
-            | MapCommand::SetReplicas(_)
-            | MapCommand::Reshard(_)
-            | MapCommand::Settle(..)
-            | MapCommand::Unsettle
-            | MapCommand::RaiseEpoch
-            | MapCommand::RecordShards(_)
-            | MapCommand::RecoverFrom(..)
-            | MapCommand::Recover { .. } => COMMAND_BYTES,
-        }
+        COMMAND_BYTES + encode(command).len()
     }
 
-    /// A node that restarts must tell returning nodes of a recovery, even if the members group has no leader.
+    /// A node that restarts must know the epochs of its replicas, even if the members group has no leader.
     fn needs_stored_commit(command: &MapCommand) -> bool {
         matches!(
             command,

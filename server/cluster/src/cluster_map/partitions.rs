@@ -26,7 +26,7 @@ impl ClusterMap {
         is_open || partitioning.is_empty() || partitioning == self.partitioning()
     }
 
-    pub(super) fn reshard_partitioned(
+    pub(crate) fn reshard_partitioned(
         &mut self,
         target: NonZeroU16,
         absent: &BTreeSet<NodeId>,
@@ -48,7 +48,7 @@ impl ClusterMap {
     }
 
     /// Records a split with the patterns of its decision. A recovery of the members group may have lost them.
-    pub(super) fn record_layout(
+    pub(crate) fn record_layout(
         &mut self,
         count: NonZeroU16,
         absent: &BTreeSet<NodeId>,

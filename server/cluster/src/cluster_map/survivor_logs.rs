@@ -1,36 +1,18 @@
-//! The logs from which automatic recoveries have continued.
+//! The logs from which recoveries have continued.
 //!
 //! A replica whose log ends no later than the survivor's has no committed write that the survivor lacks (Raft, section
 //! 5.4.1). Its node can therefore replace it without a checkpoint.
 
-use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_engine::ShardId;
 
-use super::{ClusterMap, MapCommand, MapReply, SurvivorLog};
+use super::{ClusterMap, MapReply, SurvivorLog};
 use crate::{
     group::LogPosition,
     ids::{Epoch, NodeId},
 };
 
 impl ClusterMap {
-    /// Returns the command that continues `shard` from the `log` of `survivor`.
-    pub(crate) fn recovery_command(
-        &self,
-        shard: ShardId,
-        survivor: NodeId,
-        log: SurvivorLog,
-    ) -> MapCommand {
-        if self.protocol >= CLUSTER_EPOCHS {
-            return MapCommand::RecoverFrom(shard, survivor, log);
-        }
-        MapCommand::Recover {
-            shard,
-            epoch: log.continued_in,
-            survivor,
-        }
-    }
-
-    pub(super) fn recover_from(
+    pub(crate) fn recover_from(
         &mut self,
         shard: ShardId,
         survivor: NodeId,
@@ -44,6 +26,12 @@ impl ClusterMap {
         reply
     }
 
+    /// Whether the last recovery of some shard has restarted it without all its keys.
+    pub(crate) fn has_emptied_shard(&self) -> bool {
+        let mut logs = self.survivor_logs.values();
+        logs.any(|log| log.epoch == Epoch::default())
+    }
+
     /// Whether `shard` is known to have all committed writes of a log that ends at `last` in `epoch`.
     pub(crate) fn has_continued(&self, shard: ShardId, epoch: Epoch, last: LogPosition) -> bool {
         self.survivor_logs.get(&shard).is_some_and(|log| {
@@ -55,7 +43,10 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{cluster_map::tests::initial_map, group::StateMachine as _};
+    use crate::{
+        cluster_map::{MapCommand, tests::initial_map},
+        group::StateMachine as _,
+    };
 
     #[test]
     fn only_shorter_logs_of_the_same_epoch_are_continued_until_the_next_recovery() {

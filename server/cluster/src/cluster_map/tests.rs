@@ -452,27 +452,29 @@ fn stored_removal_of_version_6_leaves_no_departing_node() {
     assert_eq!(ClusterMap::decode(&crate::codec::encode(&map)), Ok(map));
 }
 
+#[test]
+fn settlement_of_an_earlier_release_keeps_a_split_undone() {
+    let (mut map, child) = (initial_map(), ShardId(2));
+    map.begin_epoch(Epoch(2), NodeId(1));
+    assert_eq!(map.shard_origin(child), Epoch::FIRST);
+    let _ = map.apply(&MapCommand::Settle(map.cluster_epoch(), map.shard_count()));
+    map.begin_epoch(Epoch(3), NodeId(1));
+    assert_eq!(map.shard_origin(child), Epoch::founding_in(Epoch(2)));
+}
+
 proptest! {
-    /// The first recovery undoes a split. Each further one recovers some of the shards.
+    /// The announcements of three processes arrive in any order. Each process returns, and all but the last one leave.
     #[test]
-    fn split_stays_undone_while_any_replica_from_after_its_recovery_is_left(
-        further in prop::collection::vec(any::<[bool; 2]>(), 0..4),
-        left in any::<prop::sample::Index>(),
+    fn late_announcement_changes_nothing(
+        order in Just(vec![(1, true), (1, false), (2, true), (2, false), (3, true)]).prop_shuffle(),
     ) {
-        let (mut map, survivor, mut replicas) = (initial_map(), NodeId(1), Vec::new());
-        for are_recovered in [[true; 2]].into_iter().chain(further) {
-            map.begin_epoch(map.members_placement().epoch.next(), survivor);
-            for shard in (0..2).map(ShardId).filter(|it| are_recovered[usize::from(it.0)]) {
-                let epoch = map.shard_epoch(shard).next();
-                prop_assert_eq!(map.recover(shard, epoch, survivor), MapReply::Recovered);
-                replicas.push((shard, epoch));
-            }
-            prop_assert_eq!(map.settle(map.cluster_epoch(), map.shard_count()), MapReply::Ack);
+        let (mut map, node) = (initial_map(), NodeId(2));
+        let info = map.info(node).cloned();
+        let mut latest = (0, false);
+        for (process, is_up) in order {
+            let _ = map.apply(&MapCommand::Announce(node, process, info.clone().filter(|_| is_up)));
+            latest = latest.max((process, !is_up));
+            prop_assert_eq!(map.last_process(node), latest);
         }
-        while map.may_unsettle([*left.get(&replicas)].into_iter()) {
-            let _ = map.unsettle();
-        }
-        prop_assert!(map.has_undone(ShardId(0), Epoch::FIRST, 4));
-        prop_assert!(map.shard_origin(ShardId(2)) > Epoch::FIRST);
     }
 }

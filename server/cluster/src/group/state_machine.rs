@@ -25,8 +25,7 @@ pub trait StateLifecycle<S>: Sync {
 pub struct Restart {
     /// The group's new epoch.
     pub epoch: Epoch,
-    /// The version to which the members group raises the protocol first. `None` for a shard, and in a recovery that a
-    /// release before version 13 has ordered.
+    /// The version to which the members group raises the protocol first. Only the records of release `7c92d88c` have one.
     pub protocol: Option<ProtocolVersion>,
 }
 

@@ -5,7 +5,12 @@ use std::{fmt, sync::Arc, time::Duration};
 use trandb_database::protocol::{SUPPORTED, VersionRange};
 use trandb_engine::LogTime;
 
-use crate::{bootstrap::ClusterConfig, cluster_map::NodeInfo, group::Settings, limits::SHARDS_MAX};
+use crate::{
+    bootstrap::{ClusterConfig, JOIN_ONLY},
+    cluster_map::NodeInfo,
+    group::Settings,
+    limits::SHARDS_MAX,
+};
 
 /// Configuration of a node.
 #[derive(Clone)]
@@ -45,6 +50,12 @@ impl Config {
             oldest: SUPPORTED.oldest.min(self.cluster.protocol),
             ..SUPPORTED
         }
+    }
+
+    /// Lets the node only join, also at the [addresses of a successor](super::Node::successor).
+    pub fn join_successor(&mut self, addresses: &str) {
+        self.bootstrap_expect = JOIN_ONLY;
+        self.seeds.extend(addresses.split(' ').map(str::to_owned));
     }
 
     pub(super) fn check(&self) -> Result<(), InvalidConfig> {

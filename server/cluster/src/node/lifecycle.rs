@@ -1,11 +1,14 @@
 //! Lifecycle of a node: its phases, and the reason why it must exit.
 
-use std::{future::pending, time::Duration};
+use std::{future::pending, sync::OnceLock, time::Duration};
 
 use tokio::sync::watch;
 use trandb_database::{protocol::ProtocolVersion, task};
 
-use crate::ids::{ClusterId, GroupId, NodeId};
+use crate::{
+    cluster_map::ClusterMap,
+    ids::{ClusterId, GroupId, NodeId},
+};
 
 /// A phase of a node. Phases may be skipped, but never come back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,11 +41,9 @@ pub enum ExitReason {
     Copy,
     /// The node has gone on at another address, from a copy of this directory.
     MovedOn,
-    /// It knows of a split that a recovery by a release before version 13 may have undone.
-    LostSplit,
-    /// It has survived a recovery, and the dead nodes have gone on without it.
-    Overtaken,
-    /// Most of its seeds belong to another cluster than its data directory.
+    /// It is an old node, and has met its cluster's successor. It must start again, and then joins empty.
+    Rejoin,
+    /// Most of its seeds belong to another database, or the old nodes of its recovery run without it.
     OtherCluster {
         /// The cluster of the directory.
         ours: ClusterId,
@@ -51,11 +52,26 @@ pub enum ExitReason {
     },
 }
 
+impl ExitReason {
+    /// Returns why the node `me` called `name` is no member in `map`. Returns `None` if it is one, or if the
+    /// map is older than its registration.
+    pub(crate) fn of_eviction(map: &ClusterMap, me: NodeId, name: &str) -> Option<Self> {
+        if map.last_node_id() < me || map.member(me).is_some() {
+            return None;
+        }
+        // Node ids only grow, so a higher id is a successor.
+        let successor = map.name_owner(name).filter(|owner| owner.node > me);
+        Some(successor.map_or(Self::Removed, |owner| Self::Superseded(owner.node)))
+    }
+}
+
 /// The lifecycle of a node, shared by all of its tasks.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
     exit_reason: watch::Sender<Option<ExitReason>>,
+    /// The peer addresses of the successor that this node yields to, separated by spaces.
+    pub(crate) successor: OnceLock<String>,
 }
 
 impl Lifecycle {
@@ -64,6 +80,7 @@ impl Lifecycle {
         Self {
             phase: watch::Sender::new(Phase::Joining),
             exit_reason: watch::Sender::new(None),
+            successor: OnceLock::new(),
         }
     }
 

@@ -2,7 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
+    time::Duration,
 };
 
 use tokio::sync::{Semaphore, watch};
@@ -14,25 +15,23 @@ use super::{
     disk::{AddressHistory, NodeDisk, StoredGroups},
     event_log,
     health::{
-        clock_sync::ClockSync, failure_detector::FailureDetector, lag_detector::LagDetector,
-        local_health::LocalHealth, memory::PeerMemory, peer_health::PeerHealth, prober::Prober,
+        clock_sync::ClockSync, consistency::ConsistencyCheck, failure_detector::FailureDetector,
+        lag_detector::LagDetector, local_health::LocalHealth, peer_health::PeerHealth,
         status::StatusReporter, usage_board::UsageBoard,
     },
     lifecycle::Lifecycle,
     membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
+    memory::PeerMemory,
     reconciler::Reconciler,
-    recovery::{AutomaticRecovery, EpochFollower, Quarantine, accept_map},
+    recovery::{AutomaticRecovery, EpochFollower, Participant},
     replicas::{
-        catch_up::CatchUp,
-        consistency::ConsistencyCheck,
+        checkpoints::stored_end,
         creation::{self, CreationSender, ReplicaCreator},
         factory::ReplicaFactory,
         groups::Groups,
         known_layout::KnownLayout,
-        retirement::ReplicaRetirement,
         slot::ReplicaSlot,
         snapshot_scheduler::SnapshotScheduler,
-        watchdog::ReplicaWatchdog,
     },
     requests::{
         admission::AdmissionControl,
@@ -45,6 +44,9 @@ use super::{
         router::Router,
     },
     resharding,
+    supervision::{
+        catch_up::CatchUp, prober::Prober, retirement::ReplicaRetirement, watchdog::ReplicaWatchdog,
+    },
 };
 use crate::{
     cluster_map::{BootstrapPlan, ClusterMap},
@@ -53,11 +55,15 @@ use crate::{
     },
     ids::{Epoch, NodeId},
     limits::MEMBERSHIP_CHANGES_MAX,
-    peer::{MemberId, Peers},
+    peer::Peers,
 };
+
+/// Time between two updates of the checkpoints.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member of a cluster.
 pub(super) struct Member {
+    pub(super) recovery: Arc<Participant>,
     pub(super) groups: Arc<Groups>,
     pub(super) local_shards: Arc<LocalReplicas>,
     pub(super) router: Router,
@@ -76,7 +82,7 @@ pub(super) struct MemberBuilder {
     pub(super) clock: Clock,
     pub(super) health: Arc<LocalHealth>,
     pub(super) disk: Option<Arc<NodeDisk>>,
-    /// The newest cluster map of the other nodes, after a restart with data.
+    /// The newest cluster map of the other nodes, unless this node founds its cluster.
     pub(super) newest_map: Option<ClusterMap>,
     pub(super) history: AddressHistory,
 }
@@ -100,10 +106,6 @@ impl MemberBuilder {
             // This node has initiated the cluster, so no other one could tell it the time.
             self.clock.advance_to((self.config.wall_clock)());
         }
-        let me = MemberId {
-            cluster: plan.cluster,
-            node,
-        };
         let factory = Arc::new(ReplicaFactory {
             layout: Arc::new(KnownLayout::new(plan.config.layout())),
             plan,
@@ -117,12 +119,11 @@ impl MemberBuilder {
                 .map(|disk| stored.stores(disk.journal()))
                 .unwrap_or_default(),
         });
-        let groups = Arc::new(self.start_groups(&factory, node, stored).await?);
-        if let Some(map) = &self.newest_map
-            && let Err(reason) = accept_map(&groups, map.clone())
-        {
-            self.lifecycle.request_exit(reason);
-        }
+        let mut groups = self.start_groups(&factory, node, stored).await?;
+        let is_frozen = |disk: &Arc<NodeDisk>| disk.is_frozen(factory.plan.cluster);
+        groups.is_frozen = self.disk.as_ref().is_some_and(is_frozen).into();
+        groups.awaits_majority = has_restarted.into();
+        let groups = Arc::new(groups);
         // The cluster's time stands still while all nodes are down. The time of an outdated replica does not count: the
         // recovered cluster may be far behind it, and a jump would end its watches.
         let slots = groups.shards().map(|(_, slot)| slot);
@@ -148,9 +149,9 @@ impl MemberBuilder {
             );
         }
         self.spawn_relocation(&groups);
-        self.spawn_snapshot_scheduler(&groups, &factory);
+        self.spawn_disk_loops(&groups, &factory);
         let has_caught_up = self.spawn_catch_up(&groups, has_restarted);
-        Ok(self.start_services(me, groups, factory, has_caught_up))
+        Ok(self.start_services(groups, factory, has_caught_up))
     }
 
     /// A node without a data directory cannot move: it joins as a new one.
@@ -169,7 +170,7 @@ impl MemberBuilder {
         }
     }
 
-    fn spawn_snapshot_scheduler(&self, groups: &Arc<Groups>, factory: &ReplicaFactory) {
+    fn spawn_disk_loops(&self, groups: &Arc<Groups>, factory: &ReplicaFactory) {
         if let Some(disk) = &self.disk {
             let memory = Arc::clone(&self.health.memory);
             disk.journal()
@@ -181,6 +182,18 @@ impl MemberBuilder {
                 lifecycle: Arc::clone(&self.lifecycle),
             };
             task::spawn(scheduler.run());
+            let (groups, journal) = (Arc::clone(groups), Arc::clone(disk.journal()));
+            let lifecycle = Arc::clone(&self.lifecycle);
+            task::spawn(async move {
+                while !lifecycle.is_stopping() {
+                    let replicas = groups.replicas().filter_map(|it| stored_end(&it));
+                    groups
+                        .checkpoints
+                        .update(Arc::clone(&journal), replicas)
+                        .await;
+                    lifecycle.next_round(CHECKPOINT_INTERVAL).await;
+                }
+            });
         }
     }
 
@@ -201,7 +214,6 @@ impl MemberBuilder {
 
     fn start_services(
         &self,
-        me: MemberId,
         groups: Arc<Groups>,
         factory: Arc<ReplicaFactory>,
         has_caught_up: Arc<AtomicBool>,
@@ -210,7 +222,7 @@ impl MemberBuilder {
         let creations = self.spawn_replica_creator(&groups, &factory);
         let (peer_health_sender, peer_health) = watch::channel(PeerHealth::default());
         self.spawn_reconciler(&groups, peer_health.clone());
-        let admission = self.spawn_prober(me, &groups, peer_health_sender, &has_caught_up);
+        let admission = self.spawn_prober(&groups, peer_health_sender, &has_caught_up);
         let diverged = self.spawn_consistency_check(&groups);
         self.spawn_replica_loops(&groups, Arc::clone(&factory));
         let shortages = self.config.settings.ceiling.shortages();
@@ -232,7 +244,6 @@ impl MemberBuilder {
         });
         task::spawn(gatekeeper::run(Arc::clone(&local_shards), arrivals));
         let status = Arc::new(StatusReporter {
-            me,
             groups: Arc::clone(&groups),
             local_health: Arc::clone(&self.health),
             peer_health: peer_health.clone(),
@@ -251,6 +262,15 @@ impl MemberBuilder {
             lifecycle: Arc::clone(&self.lifecycle),
             windows: ForwardWindows::default(),
         });
+        let recovery = Arc::new(Participant {
+            config: self.config.clone(),
+            groups: Arc::clone(&groups),
+            client: Arc::clone(&self.client),
+            lifecycle: Arc::clone(&self.lifecycle),
+            step: Mutex::default(),
+        });
+        let health = Arc::clone(&self.health);
+        task::spawn(Arc::clone(&recovery).watch_neighbors(health, peer_health.clone()));
         let admin = Admin {
             groups: Arc::clone(&groups),
             peers: Arc::clone(&self.peers),
@@ -265,6 +285,7 @@ impl MemberBuilder {
             Arc::clone(&self.config.random),
         );
         Member {
+            recovery,
             groups,
             local_shards,
             router,
@@ -281,12 +302,6 @@ impl MemberBuilder {
         node: NodeId,
         stored: StoredGroups,
     ) -> Result<Groups, ChangeError> {
-        // The filter comes first: a replica may call its peers as soon as it starts.
-        let quarantine = Arc::new(Quarantine::default());
-        if let Some(map) = stored.logged_map() {
-            quarantine.follow(node, &map);
-        }
-        self.peers.set_filter(Arc::<Quarantine>::clone(&quarantine));
         let plan = &factory.plan;
         let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);
         let voters: BTreeMap<NodeId, String> = plan
@@ -326,19 +341,23 @@ impl MemberBuilder {
             }
             shards.push(ReplicaSlot::with(replica));
         }
-        let groups = Groups::new(
+        let maps = stored
+            .fetched_map
+            .into_iter()
+            .chain(self.newest_map.clone());
+        let (map, layout) = (
+            maps.max_by_key(ClusterMap::revision),
+            Arc::clone(&factory.layout),
+        );
+        Ok(Groups::new(
             node,
             &self.config,
             &self.peers,
             members_group,
             shards,
-            Arc::clone(&factory.layout),
-            quarantine,
-        );
-        if let Some(map) = stored.fetched_map {
-            groups.adopt_map(map);
-        }
-        Ok(groups)
+            layout,
+            map,
+        ))
     }
 
     fn spawn_read_index(&self, groups: &Arc<Groups>) -> ReadIndexSender {
@@ -383,7 +402,6 @@ impl MemberBuilder {
     /// Returns the admission control, which the prober keeps up to date.
     fn spawn_prober(
         &self,
-        me: MemberId,
         groups: &Arc<Groups>,
         peer_health: watch::Sender<PeerHealth>,
         has_caught_up: &Arc<AtomicBool>,
@@ -391,7 +409,6 @@ impl MemberBuilder {
         let (full_disks_sender, full_disks) = watch::channel(BTreeSet::new());
         let peer_memory = Arc::new(PeerMemory::default());
         let prober = Prober {
-            me,
             seeds: self.config.seeds.clone(),
             groups: Arc::clone(groups),
             peers: Arc::clone(&self.peers),

@@ -16,7 +16,8 @@
 //!   catching up, upgrades and recovery include it so long.
 //! - A replica behind the newest epoch that its node knows serves nothing. A node that restarts with its
 //!   data first fetches the cluster map from all nodes that respond.
-//! - A node serves nothing while its map has a protocol version of an earlier release.
+//! - A node serves nothing while its map has a protocol version of an earlier release, while it is frozen for a
+//!   recovery, and from a restart until it has seen a majority of the members.
 //! - A replica that lacks a split which its node knows serves nothing.
 //! - A node is ready only while every shard has a leader and a majority of voters whose disks respond. A
 //!   node with a bad disk hands its leaderships over.
@@ -24,18 +25,22 @@
 //! # Folders
 //!
 //! A `Node` joins its cluster, and `member.rs` then starts all that follows. `request_handler.rs` answers other nodes.
+//! Each folder imports only the folders above it in this table. The test `import_circles` checks that they form no circle.
 //!
 //! | folder | holds |
 //! |---|---|
-//! | `requests` | the way of a read or write to its shard's leader, and into the log |
-//! | `replicas` | this node's replicas, from their creation to their retirement |
-//! | `membership` | joining, moving, upgrading and leaving; an operator's commands |
-//! | `health` | probes, failure detection, memory, and the status |
-//! | `reconciler` | moves each group's members towards the cluster map |
-//! | `resharding` | doubles the shards |
-//! | `recovery` | restarts groups that have lost their majority |
+//! | `memory` | the memory of this node and of its peers |
+//! | `replicas` | this node's replicas, and the newest cluster map |
 //! | `disk` | the data directory |
+//! | `messages` | the requests between members, and their responses |
+//! | `health` | what the node knows of itself and of its peers, and the status |
+//! | `requests` | the way of a read or write to its shard's leader, and into the log |
 //! | `event_log` | logs the cluster's events |
+//! | `reconciler` | moves each group's members towards the cluster map |
+//! | `membership` | joining, moving, upgrading and leaving; an operator's commands |
+//! | `recovery` | restarts groups that have lost their majority |
+//! | `resharding` | doubles the shards |
+//! | `supervision` | probes the peers, and watches this node's replicas from their catch-up to their retirement |
 //!
 //! Tests: beside each module. `tests` has whole nodes in the situations of the manual, and
 //! `integration-tests/simulation/tests` under random faults.
@@ -47,7 +52,7 @@ use std::{
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
-use trandb_common::Partitioning;
+use trandb_common::{Partitioning, wire::cluster::RecoveryPlan};
 use trandb_database::{
     clock::Clock,
     protocol::ProtocolVersion,
@@ -60,8 +65,9 @@ use trandb_storage::JournalStats;
 
 use crate::{
     bootstrap::{Bootstrapper, Commitment, IncarnationId},
+    cluster_map::ClusterMap,
     group::Group as _,
-    ids::NodeId,
+    ids::{Epoch, GroupId, NodeId},
     limits::{DRAIN_TIMEOUT, TRAFFIC_TIMEOUT},
     node_health::MemoryUsage,
     peer::{
@@ -78,8 +84,9 @@ mod health;
 mod lifecycle;
 mod member;
 mod membership;
+mod memory;
+mod messages;
 mod names;
-mod peer_request;
 mod reconciler;
 mod recovery;
 mod replicas;
@@ -87,6 +94,7 @@ mod reply_encoder;
 mod request_handler;
 mod requests;
 mod resharding;
+mod supervision;
 #[cfg(feature = "testing")]
 pub mod testing;
 
@@ -97,26 +105,31 @@ pub use health::{
     status::{GroupStatus, MemberStatus, NodeStatus},
 };
 pub use lifecycle::ExitReason;
-pub use recovery::RecoveredGroup;
+pub use messages::request_error::RequestError;
 pub(crate) use recovery::answer_for_undone_shard;
-pub use requests::{request_error::RequestError, router::Router};
+pub use requests::router::Router;
 pub use trandb_database::cluster_admin::AdminError;
 pub use trandb_engine::ListQuery;
 
+pub use crate::recovery::RecoveredGroup;
+
 use disk::{AddressHistory, NodeDisk, StoredGroups};
-use health::{local_health::LocalHealth, memory::LocalMemory, standstill::Standstill};
+use health::{local_health::LocalHealth, standstill::Standstill};
 use lifecycle::{Lifecycle, Phase};
 use member::{Member, MemberBuilder};
 use membership::{
     bootstrap_client::BootstrapClient,
     bootstrap_handler::BootstrapHandler,
-    eviction, handover,
+    handover,
     join::{Joined, Joiner},
     relocation,
-    restart::RestartCheck,
 };
-use peer_request::PeerRequest;
-use replicas::{groups::Groups, incoming_shards::IncomingShards};
+use memory::{LocalMemory, incoming_shards::IncomingShards};
+use messages::{
+    admin_command::AdminCommand,
+    peer_request::{self, PeerRequest},
+};
+use replicas::groups::Groups;
 use request_handler::RequestHandler;
 
 /// One process of a cluster. It runs until [`stop`](Self::stop). Clones are the same node.
@@ -159,19 +172,21 @@ impl Node {
     ) -> Result<Self, InvalidConfig> {
         let identity = Identity::unassigned();
         let peers = Peers::new(network, identity.clone());
-        let listener = Listener::new(accept, identity.clone());
-        Self::start_connected(stored, config, identity, peers, listener)
+        let listener = Listener::new(accept, identity);
+        Self::start_connected(stored, config, peers, listener)
     }
 
     /// The part of the start that is the same for all networks. It is not generic, so that callers compile no node.
     fn start_connected(
         stored: Option<StoredNode>,
-        config: Config,
-        identity: Identity,
+        mut config: Config,
         peers: Peers,
         listener: Listener,
     ) -> Result<Self, InvalidConfig> {
         config.check()?;
+        if let Some(addresses) = stored.as_ref().and_then(|it| it.successor.as_ref()) {
+            config.join_successor(addresses);
+        }
         let (disk, commitment, groups, history) = match stored {
             Some(stored) => (
                 Some(Arc::new(stored.disk)),
@@ -193,6 +208,7 @@ impl Node {
                 suspects: tokio::sync::watch::Sender::default(),
                 lagging: tokio::sync::watch::Sender::default(),
                 transfers: tokio::sync::watch::Sender::default(),
+                other_sides: tokio::sync::watch::Sender::default(),
                 traffic: OnceLock::new(),
                 journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
                 memory: Arc::new(LocalMemory::new(
@@ -206,25 +222,19 @@ impl Node {
             disk: disk.clone(),
             member: Arc::default(),
         };
-        let stored_peers = match (&groups, &commitment) {
-            (
-                Some(groups),
-                Some(Commitment {
-                    plan,
-                    node: Some(me),
-                    ..
-                }),
-            ) => relocation::prepare(
-                node.peers.addresses(),
-                &groups.map(plan),
-                (*me, &config.info),
-                &history,
-            ),
-            _ => Vec::new(),
-        };
-        let stored_map = groups.as_ref().and_then(StoredGroups::logged_map);
-        if let Some(map) = &stored_map {
-            identity.advance_history(map.history());
+        let (mut stored_peers, mut map) = (Vec::new(), None);
+        if let Some((
+            groups,
+            Commitment {
+                plan,
+                node: Some(me),
+                ..
+            },
+        )) = groups.as_ref().zip(commitment.as_ref())
+        {
+            let (book, me) = (node.peers.addresses(), (*me, &config.info));
+            stored_peers = relocation::prepare(book, &groups.map(plan), me, &history);
+            map = Some(groups.logged_map(plan));
         }
         let mut bootstrapper = Bootstrapper::new(
             IncarnationId((config.random)()),
@@ -247,9 +257,9 @@ impl Node {
             clock: node.clock.clone(),
             lifecycle: Arc::clone(&node.lifecycle),
             stored_peers,
-            stored_map,
+            map,
         };
-        task::spawn(node.clone().join(joiner, identity, groups, history));
+        task::spawn(node.clone().join(joiner, groups, history));
         Ok(node)
     }
 
@@ -280,48 +290,35 @@ impl Node {
     }
 
     /// Joins a cluster and starts to take part in it.
-    async fn join(
-        self,
-        joiner: Joiner,
-        identity: Identity,
-        stored: Option<StoredGroups>,
-        history: AddressHistory,
-    ) {
+    async fn join(self, mut joiner: Joiner, stored: Option<StoredGroups>, history: AddressHistory) {
         let Some(Joined {
             plan,
             node,
             responders,
-            start_lock,
         }) = joiner.run().await
         else {
             return;
         };
-        let addresses = joiner.known_addresses();
         let Joiner {
             config,
             client,
-            stored_map,
+            map: mut newest_map,
             ..
         } = joiner;
         let (cluster, name) = (plan.cluster, config.info.name.clone());
-        let me = MemberId { cluster, node };
-        if stored.is_some() {
-            // The fetch needs an identity. No request is answered before `member` is set.
-            let _ = identity.assign(me);
-        }
-        let newest_map = eviction::fetch_newest_map(&client, &self.peers, responders).await;
-        if let Some(disk) = &self.disk {
-            let check = RestartCheck {
-                me: (node, &name),
-                disk,
-                peers: &self.peers,
-                history: &history,
-                stored_map: stored_map.as_ref(),
-                newest_map: newest_map.as_ref(),
-            };
-            if let Err(reason) = check.run(addresses).await {
-                self.lifecycle.request_exit(reason);
-                return;
+        let timeline = newest_map.as_ref().map(ClusterMap::timeline);
+        let (identity, me) = (self.peers.identity().clone(), MemberId { cluster, node });
+        let is_frozen = (self.disk.as_ref()).is_some_and(|disk| disk.is_frozen(cluster));
+        let assign = || (!is_frozen).then(|| identity.assign(me, timeline.unwrap_or_default()));
+        if let Some(own) = newest_map.take_if(|_| stored.is_some()) {
+            // The check may need an identity. No request is answered before `member` is set.
+            assign();
+            let peers = (responders, &*config.seeds);
+            let checked =
+                recovery::check_restart((&client, &self.lifecycle), (node, &own), peers).await;
+            match checked.and_then(|map| self.check_directory(map, (node, &name), &history)) {
+                Ok(map) => newest_map = map,
+                Err(reason) => return self.lifecycle.request_exit(reason),
             }
         }
         let builder = MemberBuilder {
@@ -342,15 +339,31 @@ impl Node {
                 return;
             }
         };
-        // No other task sets these.
+        // A recovery may change the identity as soon as `member` is set. No other task sets that.
+        assign();
         let _ = self.member.set(member);
-        let _ = identity.assign(me);
-        drop(start_lock);
-        if self.lifecycle.must_exit() {
-            return;
-        }
         tracing::info!(name, %cluster, "this node is a member of the cluster");
         self.lifecycle.enter(Phase::Member);
+    }
+
+    /// Fails if the cluster with the `newest` map has gone on without this node's directory. Otherwise returns that map.
+    fn check_directory(
+        &self,
+        newest: Option<ClusterMap>,
+        (me, name): (NodeId, &str),
+        history: &AddressHistory,
+    ) -> Result<Option<ClusterMap>, ExitReason> {
+        if newest
+            .as_ref()
+            .is_some_and(|map| relocation::has_moved_on(map, me, history))
+        {
+            return Err(ExitReason::MovedOn);
+        }
+        if self.disk.as_ref().is_some_and(|disk| disk.is_evicted()) {
+            let eviction = newest.and_then(|map| ExitReason::of_eviction(&map, me, name));
+            return Err(eviction.unwrap_or(ExitReason::Removed));
+        }
+        Ok(newest)
     }
 
     /// Waits until the node is a member of a cluster. Returns `None` if it stops before. Requests
@@ -435,6 +448,12 @@ impl Node {
         self.lifecycle.exit_reason().await
     }
 
+    /// After [`ExitReason::Rejoin`]: the addresses that the next process needs for [`Config::join_successor`], unless it has
+    /// this node's data directory.
+    pub fn successor(&self) -> Option<&str> {
+        self.lifecycle.successor.get().map(String::as_str)
+    }
+
     /// Shuts the node down: hands over its leaderships, then leaves its groups. Aborts what is
     /// unfinished at `deadline`.
     pub async fn stop(&self, deadline: Instant) {
@@ -454,8 +473,12 @@ impl Node {
         self.lifecycle.reached(Phase::Closed).await;
         self.peers.shut_down(deadline).await;
         if let Some(disk) = &self.disk {
-            if self.is_evicted() && self.lifecycle.must_exit() {
-                disk.set_evicted_in(self.map().map(|map| map.cluster_epoch()));
+            if let Some(groups) = self
+                .groups()
+                .filter(|it| it.is_evicted() && !it.is_frozen())
+                && self.lifecycle.must_exit()
+            {
+                disk.mark_as_evicted(groups.map(ClusterMap::cluster_epoch));
             }
             disk.close().await;
         }
@@ -468,8 +491,8 @@ impl Node {
     ///
     /// Nothing has changed, except after [`AdminError::Unknown`].
     pub async fn remove_member(&self, name: &str, deadline: Instant) -> Result<(), AdminError> {
-        let member = self.member.get().ok_or(AdminError::Unknown)?;
-        member.admin.remove_member(name, deadline).await
+        self.run(AdminCommand::RemoveMember(name.to_owned()), deadline)
+            .await
     }
 
     /// Makes the member `name` the leader of `shard`, or of the members group if `shard` is `None`.
@@ -500,8 +523,8 @@ impl Node {
         replicas: NonZeroU8,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        let member = self.member.get().ok_or(AdminError::Unknown)?;
-        member.admin.set_replicas(replicas, deadline).await
+        self.run(AdminCommand::SetReplicas(replicas), deadline)
+            .await
     }
 
     /// Sets the zone whose members should lead; an empty one ends the preference. Returns once that is decided: the leaders
@@ -511,8 +534,7 @@ impl Node {
     ///
     /// Nothing has changed, except after [`AdminError::Unknown`].
     pub async fn set_leader_zone(&self, zone: String, deadline: Instant) -> Result<(), AdminError> {
-        let member = self.member.get().ok_or(AdminError::Unknown)?;
-        member.admin.set_leader_zone(zone, deadline).await
+        self.run(AdminCommand::SetLeaderZone(zone), deadline).await
     }
 
     /// Doubles the shards until there are `count`. Returns once that is decided: the leaders then split one shard after
@@ -527,47 +549,59 @@ impl Node {
         partitioning: Partitioning,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        let member = self.member.get().ok_or(AdminError::Unknown)?;
-        member.admin.reshard(count, partitioning, deadline).await
+        self.run(
+            AdminCommand::ReshardPartitioned(count, partitioning),
+            deadline,
+        )
+        .await
     }
 
-    /// Recovers every group that has neither a leader nor a majority that could elect one, from the
-    /// replicas that answer.
+    async fn run(&self, command: AdminCommand, deadline: Instant) -> Result<(), AdminError> {
+        let member = self.member.get().ok_or(AdminError::Unknown)?;
+        member.admin.run_at_leader(&command, deadline).await
+    }
+
+    /// Founds the cluster's [successor](crate::recovery), unless each group has a majority among the nodes that answer.
     ///
-    /// The caller asserts that the members `dead` are dead. They are given by name, or by node id
-    /// where an error reports one. Data that only they hold is lost. If they still run, they may go
-    /// on by themselves for a while.
+    /// The caller asserts that the members `dead` are dead. They are given by name, or by node id where an error reports
+    /// one. Data that only they hold is lost. A shard without a whole replica starts empty only if it is in
+    /// `may_start_empty`.
     ///
-    /// A shard without any replica starts empty only if it is in `may_start_empty`.
-    ///
-    /// The cluster rises to protocol version 13 before any group is recovered. Nodes that answer must speak that version.
-    ///
-    /// Nodes that join meanwhile must answer too. They could only be ignored if no shard had made
-    /// them voters and acknowledged writes with them before it lost its majority.
-    ///
-    /// Returns the recovered groups; none if no group needed it. A group is available again moments
-    /// later, and is re-replicated as far as there are nodes.
+    /// Returns the restarted groups, once all groups have leaders; none if no recovery was needed.
     ///
     /// # Errors
     ///
-    /// [`AdminError::MemberAlive`] and [`AdminError::MayHoldNewerData`] name a member, and
-    /// [`AdminError::WouldStartEmpty`] names shards. Some groups
-    /// may be recovered already. Repeating the call is safe.
+    /// Nothing has changed, except after [`AdminError::Interrupted`] and [`AdminError::Unknown`]. Repeating the call is
+    /// safe.
     pub async fn recover(
         &self,
         dead: &[String],
         may_start_empty: &[ShardId],
         deadline: Instant,
     ) -> Result<Vec<RecoveredGroup>, AdminError> {
-        let member = self.member.get().ok_or(AdminError::Unknown)?;
-        recovery::recover(
-            &member.admin,
-            &member.router,
-            dead,
-            may_start_empty,
+        let recovery = Arc::clone(&self.member.get().ok_or(AdminError::NotMember)?.recovery);
+        // On a task of its own, the recovery outlasts a caller that is dropped.
+        let recovered = task::spawn_boxed(Box::pin(recovery.recover(
+            dead.into(),
+            may_start_empty.into(),
             deadline,
-        )
-        .await
+        )));
+        recovered.await.unwrap_or(Err(AdminError::Interrupted))
+    }
+
+    /// Returns what [`recover`](Self::recover) would do now, and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// The recovery would be refused.
+    pub async fn plan_recovery(
+        &self,
+        dead: &[String],
+        may_start_empty: &[ShardId],
+    ) -> Result<RecoveryPlan, AdminError> {
+        let recovery = &self.member.get().ok_or(AdminError::NotMember)?.recovery;
+        let plan = recovery.plan(dead, may_start_empty).await?;
+        Ok(plan.map(|it| it.overview).unwrap_or_default())
     }
 
     /// Reads the replica of a shard, for tests.
@@ -590,12 +624,12 @@ impl Node {
     }
 
     /// The epoch of `shard` in this node's replica of the members group.
-    pub fn stored_epoch(&self, shard: ShardId) -> Option<crate::ids::Epoch> {
-        Some(self.groups()?.stored_epoch(shard))
+    pub fn stored_epoch(&self, shard: ShardId) -> Option<Epoch> {
+        Some(self.groups()?.stored_epoch(GroupId::of_shard(shard)))
     }
 
     /// The epoch of `shard` that this node would know after a restart; `None` without a data directory.
-    pub fn epoch_on_disk(&self, shard: ShardId) -> Option<crate::ids::Epoch> {
+    pub fn epoch_on_disk(&self, shard: ShardId) -> Option<Epoch> {
         let fetched = self.disk.as_ref()?.fetched_epoch(shard);
         self.stored_epoch(shard).max(fetched)
     }
@@ -610,13 +644,13 @@ impl Node {
     }
 
     /// The cluster map as this node knows it.
-    pub fn map(&self) -> Option<crate::cluster_map::ClusterMap> {
+    pub fn map(&self) -> Option<ClusterMap> {
         Some(self.groups()?.map(Clone::clone))
     }
 
     /// The revision of that map.
-    pub fn map_revision(&self) -> Option<(crate::ids::Epoch, u64)> {
-        Some(self.groups()?.map(crate::cluster_map::ClusterMap::revision))
+    pub fn map_revision(&self) -> Option<(Epoch, u64)> {
+        Some(self.groups()?.map(ClusterMap::revision))
     }
 
     pub(crate) fn serve_traffic(&self, source: TrafficSource) {

@@ -13,7 +13,7 @@ use tokio::{
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::ceiling::{Booking, Ceiling};
 
-use super::requests::{
+use super::messages::{
     request_error::{RequestError, RouteError},
     shard_request::ShardRequest,
     shard_response::RouteResult,
@@ -111,7 +111,7 @@ mod tests {
     use trandb_engine::{ReadReply, VersionedValue};
 
     use super::*;
-    use crate::{codec::encode, node::requests::shard_response::ShardResponse};
+    use crate::{codec::encode, node::messages::shard_response::ShardResponse};
 
     #[tokio::test(start_paused = true)]
     async fn large_replies_take_turns() {

@@ -9,31 +9,31 @@ use std::{
 use bytes::Bytes;
 use futures_util::{TryFutureExt as _, future::Either};
 use tokio::time::Instant;
+use trandb_database::protocol::SUCCESSORS;
 use trandb_trace::Recorder;
 
 use super::{
+    health::{consistency::fingerprints, summaries::replica_reports},
     member::Member,
-    membership::{
-        bootstrap_client::BootstrapClient, bootstrap_handler::BootstrapHandler,
-        relocation::accept_address,
+    membership::{bootstrap_handler::BootstrapHandler, relocation::accept_address},
+    messages::{
+        peer_request::{ForwardedRequest, PeerRequest, TracedResult},
+        request_error::RouteError,
+        shard_response::RouteResult,
     },
-    peer_request::{ForwardedRequest, PeerRequest, TracedResult},
-    recovery::{accept_recovery, begin_members_epoch, may_serve, replica_summaries},
-    replicas::{consistency::fingerprints, creation::deliver, retirement::check_membership},
+    replicas::creation::deliver,
     reply_encoder::ReplyEncoder,
     requests::{
         local_replicas::LocalReplicas,
         read_index::{Confirmation, confirm_claims},
-        request_error::RouteError,
-        shard_response::RouteResult,
     },
+    supervision::retirement::check_membership,
 };
 use crate::{
+    bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::{ClusterMap, MapCommand},
     codec::{decode, encode},
-    group::Restart,
     ids::{Epoch, GroupId, NodeId},
-    peer::PeerFilter as _,
     transport::{Handler, Refusal, Request},
 };
 
@@ -49,30 +49,11 @@ impl Handler for RequestHandler {
     async fn handle(&self, from: NodeId, request: Request) -> Result<Bytes, Refusal> {
         let member = self.member.get();
         if request.group == GroupId::BOOTSTRAP {
-            let groups = member.map(|member| &*member.groups);
-            return self.bootstrap.handle(groups, from, &request.body).await;
+            return Box::pin(self.handle_bootstrap(&request.body)).await;
         }
         let member = member.ok_or(Refusal::UnknownGroup)?;
-        if !member.groups.quarantine.has_admitted(from)
-            && !Box::pin(may_serve(
-                &member.groups,
-                &member.admin.peers,
-                from,
-                &request,
-            ))
-            .await
-        {
-            return Err(Refusal::UnknownGroup);
-        }
         if request.group == GroupId::NODE {
-            return handle_peer_request(
-                member,
-                &self.bootstrap.client,
-                &self.replies,
-                from,
-                request,
-            )
-            .await;
+            return handle_peer_request(member, &self.replies, from, request).await;
         }
         let (groups, creations) = (&member.groups, &member.creations);
         // Boxed, since a message of Raft takes much more memory than a client's request.
@@ -86,11 +67,24 @@ impl Handler for RequestHandler {
     }
 }
 
+impl RequestHandler {
+    async fn handle_bootstrap(&self, body: &[u8]) -> Result<Bytes, Refusal> {
+        let response = match (decode(body).ok_or(Refusal::Malformed)?, self.member.get()) {
+            (BootstrapRequest::Recovery(step), Some(member)) => {
+                BootstrapResponse::Report(Box::new(member.recovery.handle(step).await))
+            }
+            (request, member) => {
+                (self.bootstrap.handle(member.map(|it| &*it.groups), request)).await
+            }
+        };
+        Ok(encode(&response))
+    }
+}
+
 /// Boxes the futures of rare requests: otherwise each client request would take as much memory as
 /// the largest of them.
 async fn handle_peer_request(
     member: &Member,
-    client: &BootstrapClient,
     replies: &ReplyEncoder,
     from: NodeId,
     request: Request,
@@ -127,28 +121,38 @@ async fn handle_peer_request(
         }
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
-        PeerRequest::ReplicaSummaries => encode(&replica_summaries(groups)),
-        PeerRequest::ReplicaSummariesWithCopies => {
-            let summaries = replica_summaries(groups).into_iter();
-            let rows: Vec<_> = summaries
-                .map(|it| {
-                    (
-                        it.is_partial(),
-                        it.proven_count,
-                        it.confirmed_patterns.clone(),
-                        it,
-                    )
-                })
-                .collect();
-            encode(&rows)
+        PeerRequest::ReplicaSummaries => {
+            let rows = replica_reports(groups).map(|it| it.summary).map(|it| {
+                (
+                    it.epoch,
+                    it.last,
+                    it.leader,
+                    it.is_leader,
+                    it.created,
+                    it.voters,
+                    it.abstains,
+                )
+            });
+            encode(&rows.collect::<Vec<_>>())
         }
+        // A node of release `7c92d88c` that is refused here does not begin a recovery of the members group.
+        PeerRequest::ReplicaSummariesWithCopies
+            if groups.map(ClusterMap::protocol) >= SUCCESSORS
+                || groups.has_members_leader()
+                || groups.is_evicted() =>
+        {
+            encode(
+                &replica_reports(groups)
+                    .map(|it| it.summary)
+                    .collect::<Vec<_>>(),
+            )
+        }
+        PeerRequest::ReplicaSummariesWithCopies
+        | PeerRequest::BeginMembersEpoch(_)
+        | PeerRequest::BeginMembersEpochAtVersion(..)
+        | PeerRequest::TellRecovery(_) => return Err(Refusal::Malformed),
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),
-        PeerRequest::TellRecovery(map) => {
-            let map = ClusterMap::decode(&map).map_err(|_| Refusal::Malformed)?;
-            accept_recovery(groups, &member.local_shards.lifecycle, map);
-            Bytes::new()
-        }
         PeerRequest::ReserveMemory(shard, bytes) => encode(
             &member
                 .local_shards
@@ -160,21 +164,12 @@ async fn handle_peer_request(
             let source = member.local_shards.health.traffic.get();
             encode(&source.and_then(|report| report(span_ms)))
         }
-        PeerRequest::BeginMembersEpoch(epoch) => {
-            encode(&Box::pin(begin_members_epoch(groups, Restart::in_epoch(epoch))).await)
-        }
-        PeerRequest::BeginMembersEpochAtVersion(epoch, version) => {
-            let protocol = Some(version);
-            encode(&Box::pin(begin_members_epoch(groups, Restart { epoch, protocol })).await)
-        }
-        PeerRequest::Leave => {
-            let leave = MapCommand::Leave { node: from };
-            encode(&groups.propose_map_change(leave).await.is_ok())
-        }
+        PeerRequest::Leave => Box::pin(announce(member, MapCommand::Leave { node: from })).await?,
         PeerRequest::Return(info) => {
-            Box::pin(accept_address(client, groups, from, &info)).await?;
-            let returned = MapCommand::Return { node: from, info };
-            encode(&Box::pin(groups.propose_map_change(returned)).await.is_ok())
+            Box::pin(announce(member, MapCommand::Return { node: from, info })).await?
+        }
+        PeerRequest::Announce(process, info) => {
+            Box::pin(announce(member, MapCommand::Announce(from, process, info))).await?
         }
         PeerRequest::Admin(command) => encode(&Box::pin(member.admin.run_locally(&command)).await),
         PeerRequest::CheckMembership(query) => {
@@ -182,6 +177,17 @@ async fn handle_peer_request(
             encode(&Box::pin(check_membership(groups, read_index, from, query)).await)
         }
     })
+}
+
+/// Proposes the announcement of another node, and responds whether the map has it.
+async fn announce(member: &Member, command: MapCommand) -> Result<Bytes, Refusal> {
+    if let MapCommand::Return { node, info } | MapCommand::Announce(node, _, Some(info)) = &command
+    {
+        accept_address(&member.recovery.client, &member.groups, *node, info).await?;
+    }
+    Ok(encode(
+        &member.groups.propose_map_change(command).await.is_ok(),
+    ))
 }
 
 fn deadline_of(request: &ForwardedRequest) -> Instant {
@@ -198,8 +204,7 @@ fn run_forwarded(
     deadline: Instant,
 ) -> impl Future<Output = RouteResult> {
     let groups = &local_shards.groups;
-    let epochs_differ = || epoch != groups.epoch_to_name(groups.layout.epoch());
-    if epochs_differ() {
+    if epoch != groups.layout.epoch() {
         return Either::Left(ready(Err(RouteError::NotLeader(None))));
     }
     let run = local_shards.run(request.shard, &request.operation, confirmation, deadline);

@@ -8,19 +8,22 @@ use trandb_engine::{Command, Shard, ShardId};
 
 use super::{
     AdminError, Node, Router,
-    membership::{admin_command::AdminCommand, handover},
-    peer_request::{ForwardedRequest, PeerRequest},
-    recovery::begin_members_epoch,
-    replicas::replica::Replica,
-    requests::{
-        request_error::RouteError, shard_request::ShardRequest, shard_response::RouteResult,
+    membership::handover,
+    messages::{
+        admin_command::AdminCommand,
+        peer_request::{ForwardedRequest, PeerRequest},
+        request_error::RouteError,
+        shard_request::ShardRequest,
+        shard_response::RouteResult,
     },
+    replicas::replica::Replica,
 };
 use crate::{
     cluster_map::ClusterMap,
     codec::decode,
-    group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart},
+    group::{ChangeError, Group as _, RaftGroup, ReplicaId},
     ids::{Epoch, GroupId, NodeId},
+    recovery::RecoveryRequest,
     transport::Transport as _,
 };
 
@@ -92,31 +95,12 @@ impl Node {
         handover::announce_leave(groups, &self.peers).await;
     }
 
-    /// Recovers only the members group, like a command that is interrupted. That group must have no active leader.
-    pub async fn recover_members_group(&self) {
-        let groups = &self.member.get().expect("a member").groups;
-        let restart = Restart::in_epoch(groups.members_group().epoch().next());
-        assert!(begin_members_epoch(groups, restart).await);
-    }
-
-    /// Recovers all groups from this node's replicas, with the orders of a release before version 13. The members group
-    /// must have no active leader.
-    pub async fn recover_like_earlier_release(&self) {
+    /// Freezes this node, like a recovery that is interrupted.
+    pub async fn freeze(&self) {
         let member = self.member.get().expect("a member");
-        let (groups, map) = (&member.groups, self.map().expect("a member"));
-        self.recover_members_group().await;
-        for shard in map.placed_shards() {
-            let (epoch, survivor) = (map.shard_epoch(shard).next(), groups.node);
-            let command = AdminCommand::RecoverShard {
-                shard,
-                epoch,
-                survivor,
-            };
-            let recovered = member
-                .admin
-                .run_at_leader(&command, Instant::now() + 5 * TIMEOUT);
-            assert_eq!(recovered.await, Ok(()));
-        }
+        let me = member.groups.me();
+        let freeze = RecoveryRequest::Freeze(me.cluster, me.node);
+        assert!(member.recovery.handle(freeze).await.is_frozen);
     }
 
     /// Asks the map to record a second shard that was seen in this epoch of the cluster. Without an epoch it sends the
@@ -190,18 +174,5 @@ pub fn is_shard_request(group: GroupId, body: &[u8]) -> bool {
         && matches!(
             decode(body),
             Some(PeerRequest::ConfirmingRead(..) | PeerRequest::Shard(_))
-        )
-}
-
-/// Whether a request between nodes is one of a recovery that the previous release cannot decode.
-pub fn needs_version_13(group: GroupId, body: &[u8]) -> bool {
-    group == GroupId::NODE
-        && matches!(
-            decode(body),
-            Some(
-                PeerRequest::ReplicaSummariesWithCopies
-                    | PeerRequest::BeginMembersEpochAtVersion(..)
-                    | PeerRequest::Admin(AdminCommand::RaiseProtocol(..))
-            )
         )
 }

@@ -34,6 +34,8 @@ struct Entries {
     announced: BTreeMap<NodeId, (String, Instant)>,
     /// Addresses that must not be called: the original of a copied cluster may run there.
     left_behind: BTreeMap<NodeId, BTreeSet<String>>,
+    /// The nodes that the cluster map [bars](crate::cluster_map::ClusterMap::barred_nodes).
+    barred: BTreeSet<NodeId>,
     /// The only nodes that may be called; `None` for all.
     permitted: Option<BTreeSet<NodeId>>,
 }
@@ -56,6 +58,7 @@ impl Entries {
         let listed = self.listed.get(&node).map(|listing| &listing.addr);
         let addr = match (self.announced(node), self.left_behind.get(&node)) {
             (Some(announced), _) => announced,
+            _ if self.barred.contains(&node) => return None,
             (None, Some(left_behind)) => listed.filter(|listed| !left_behind.contains(*listed))?,
             (None, None) => listed.unwrap_or(&to.addr),
         };
@@ -78,7 +81,7 @@ impl AddressBook {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the current address of the node of `to`, or `None` if it was left behind.
+    /// Returns the current address of the node of `to`, or `None` if it must not be called.
     pub(crate) fn locate(&self, to: &Address) -> Option<Address> {
         self.read().locate(to).map(Cow::into_owned)
     }
@@ -93,7 +96,7 @@ impl AddressBook {
         }
         entries
             .locate(to)
-            .ok_or_else(|| unreachable("its new address is unknown"))
+            .ok_or_else(|| unreachable("it has no address in this cluster"))
     }
 
     /// The name of a node in the cluster map.
@@ -102,8 +105,9 @@ impl AddressBook {
     }
 
     /// Replaces the nodes of the cluster map. A changed address ends the announcement of its node.
-    pub(crate) fn set_listed(&self, listed: BTreeMap<NodeId, Listing>) {
+    pub(crate) fn set_listed(&self, listed: BTreeMap<NodeId, Listing>, barred: BTreeSet<NodeId>) {
         let mut entries = self.write();
+        entries.barred = barred;
         let before = std::mem::replace(&mut entries.listed, listed);
         for (node, old) in before {
             let has_changed = |new: &Listing| new.addr != old.addr;
@@ -162,7 +166,7 @@ mod tests {
 
     fn list(book: &AddressBook, addr: &str) {
         let (name, addr) = ("n2".to_owned(), addr.to_owned());
-        book.set_listed([(NODE, Listing { name, addr })].into());
+        book.set_listed([(NODE, Listing { name, addr })].into(), BTreeSet::new());
     }
 
     fn route(book: &AddressBook) -> Option<Address> {

@@ -113,7 +113,7 @@ pub struct Hello {
     pub from: NodeId,
     /// The requested receiver; [`NodeId::NONE`] for any node.
     pub to: NodeId,
-    /// The latest recovery that the sender knows. It is the frame's body, which is empty if there is no recovery.
+    /// The sender's timeline. It is the frame's body, which is empty if there is no recovery.
     #[serde(skip)]
     pub point: TimelinePoint,
 }

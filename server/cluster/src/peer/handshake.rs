@@ -10,17 +10,18 @@
 //! address. It has lost the predecessor's data, so its acknowledgements and votes would be false.
 //! Every request names its node again and is checked again.
 //!
-//! Each side also refuses a peer that has [diverged](crate::timeline) from it.
+//! The listener also refuses a caller if the two are in different [timelines](crate::timeline), and neither is in that
+//! of the founders.
 //!
 //! The handshake authenticates no node: a peer that knows the cluster's id can claim to be any other node.
 //! Mutual TLS or a private network must keep strangers away.
 
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use super::frame::{Hello, VERSION};
 use crate::{
     ids::{ClusterId, GroupId, NodeId},
-    timeline::{History, TimelinePoint},
+    timeline::{TimelineId, TimelinePoint},
     transport::Refusal,
 };
 
@@ -33,13 +34,10 @@ pub struct MemberId {
     pub node: NodeId,
 }
 
-/// The identity of this process: its ids, and the recoveries that it knows. The ids are assigned once, when the process
-/// joins a cluster. Clones share the same identity.
+/// The identity of this process: its ids, and its timeline. The process has none until it joins a cluster, and while it
+/// is [frozen](crate::recovery). Clones share the same identity.
 #[derive(Debug, Clone, Default)]
-pub struct Identity {
-    member: Arc<OnceLock<MemberId>>,
-    history: Arc<RwLock<History>>,
-}
+pub struct Identity(Arc<RwLock<(MemberId, TimelineId)>>);
 
 impl Identity {
     /// The identity of a process that has not joined a cluster yet.
@@ -47,47 +45,19 @@ impl Identity {
         Self::default()
     }
 
-    /// The identity of a member.
+    /// The identity of a member whose cluster was never recovered.
     pub fn assigned(member: MemberId) -> Self {
-        Self {
-            member: Arc::new(OnceLock::from(member)),
-            history: Arc::default(),
-        }
+        Self(Arc::new(RwLock::new((member, TimelineId::default()))))
     }
 
-    /// Assigns the identity.
-    ///
-    /// # Errors
-    ///
-    /// Returns the identity that was assigned before. It cannot change.
-    pub fn assign(&self, member: MemberId) -> Result<(), MemberId> {
-        self.member.set(member).map_err(|_| self.get())
+    /// Changes the identity. The connections of an earlier identity close at their next request.
+    pub fn assign(&self, member: MemberId, timeline: TimelineId) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = (member, timeline);
     }
 
-    /// The current identity; the default value if there is none yet.
-    pub fn get(&self) -> MemberId {
-        self.member.get().copied().unwrap_or_default()
-    }
-
-    /// Ignores poisoning: no code panics while it holds the lock.
-    pub(crate) fn history(&self) -> RwLockReadGuard<'_, History> {
-        self.history.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes over the history of a map, if that has a later recovery or begins to announce it.
-    pub(crate) fn advance_history(&self, history: History) {
-        let mut own = self.history.write().unwrap_or_else(PoisonError::into_inner);
-        if (history.present.epoch, history.is_announced) > (own.present.epoch, own.is_announced) {
-            *own = history;
-        }
-    }
-
-    /// Refuses a peer whose Hello proves that it has diverged.
-    pub(super) fn check_timeline(&self, hello: &Hello) -> Result<(), Refusal> {
-        if self.history().excludes(hello.point) {
-            return Err(Refusal::Diverged);
-        }
-        Ok(())
+    /// The current identity; the default value if there is none.
+    pub fn get(&self) -> (MemberId, TimelineId) {
+        *self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,14 +72,25 @@ pub(super) enum PeerKind {
 }
 
 /// The Hello that `me` sends to `to`, as a caller or in response.
-pub(super) fn new_hello(me: MemberId, to: NodeId, point: TimelinePoint) -> Hello {
+pub(super) fn new_hello(me: MemberId, to: NodeId, timeline: TimelineId) -> Hello {
+    // Release `7c92d88c` reads the epoch too, and accepts every later one than its own.
+    let point = (timeline != TimelineId::default()).then(|| TimelinePoint::end_of(timeline));
     Hello {
         version: VERSION,
         cluster: me.cluster,
         from: me.node,
         to,
-        point,
+        point: point.unwrap_or_default(),
     }
+}
+
+/// Refuses a caller that an earlier release has recovered apart from this node, under the same id of the cluster.
+pub(super) fn check_timeline(ours: TimelineId, hello: &Hello) -> Result<(), Refusal> {
+    let theirs = hello.point.timeline;
+    if ours == theirs || [ours, theirs].contains(&TimelineId::default()) {
+        return Ok(());
+    }
+    Err(Refusal::Diverged)
 }
 
 /// Whether `me` accepts a peer that sends `hello`.
@@ -237,7 +218,7 @@ mod tests {
             check_hello_response(
                 me,
                 to,
-                &new_hello(response, NodeId(7), TimelinePoint::default()),
+                &new_hello(response, NodeId(7), TimelineId::default()),
             )
         };
         let other = MemberId {
@@ -291,15 +272,5 @@ mod tests {
             GroupId::MEMBERS,
         );
         assert_eq!(asked, Err(Refusal::BootstrapOnly));
-    }
-
-    #[test]
-    fn identity_is_assigned_only_once() {
-        let identity = Identity::unassigned();
-        assert_eq!(identity.get(), UNASSIGNED);
-        let clone = identity.clone();
-        assert_eq!(identity.assign(MEMBER), Ok(()));
-        assert_eq!(clone.get(), MEMBER);
-        assert_eq!(clone.assign(UNASSIGNED), Err(MEMBER));
     }
 }

@@ -38,7 +38,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    AddressBook, Identity, IpHints, MemberId,
+    AddressBook, IpHints, MemberId,
     frame::Message,
     handshake,
     network::{BoxedStream, DynNetwork},
@@ -52,6 +52,7 @@ use crate::{
         HANDSHAKE_TIMEOUT, PING_INTERVAL, PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX,
         RECONNECT_DELAY_MIN,
     },
+    timeline::TimelineId,
     transport::{Address, Refusal, Request, TransportError},
 };
 
@@ -386,7 +387,7 @@ pub(super) struct LinkTask {
     pub(super) ip_hints: Option<Arc<IpHints>>,
     /// The ids of this node when the link was opened.
     pub(super) me: MemberId,
-    pub(super) identity: Identity,
+    pub(super) timeline: TimelineId,
     pub(super) to: Address,
     pub(super) addresses: Arc<AddressBook>,
     pub(super) link: Arc<Link>,
@@ -513,12 +514,10 @@ impl LinkTask {
             .map_err(|error| unreachable(error.to_string()))?;
         let (reader, writer) = split(stream);
         let mut connection = (Reader::new(reader), writer);
-        let point = self.identity.history().announced();
-        let hello = handshake::new_hello(self.me, self.to.node, point);
+        let hello = handshake::new_hello(self.me, self.to.node, self.timeline);
         match exchange(&mut connection, Message::Hello(hello), "Hello").await? {
             Message::Hello(response) => {
                 handshake::check_hello_response(self.me, self.to.node, &response)?;
-                self.identity.check_timeline(&response)?;
             }
             Message::IncompatibleHello { version } => {
                 return Err(Refusal::WrongVersion { here: version }.into());

@@ -31,7 +31,7 @@ use crate::{
         CALLS_MAX, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, INCOMING_CONNECTIONS_MAX,
         LINGER_TIMEOUT, PING_INTERVAL, QUEUE_BYTES_MAX,
     },
-    timeline::{TimelineId, TimelinePoint},
+    timeline::TimelineId,
     transport::{Handler, Refusal, Request},
 };
 
@@ -115,11 +115,7 @@ fn log_end(from: SocketAddr, end: &CloseReason, next_warning: &mut Instant) {
     match end {
         CloseReason::Refused(it) if it.is_misconfiguration() && Instant::now() >= *next_warning => {
             *next_warning = Instant::now() + REFUSAL_WARNING_INTERVAL;
-            if *it == Refusal::Diverged {
-                warn!(%from, reason = %it, "refused a peer");
-            } else {
-                warn!(%from, "refused a node of another cluster or release: see its --peers");
-            }
+            warn!(%from, reason = %it, "refused a node of another cluster or release: see its --peers");
         }
         CloseReason::Refused(refusal) => debug!(%from, %refusal, "refused a peer"),
         _ if end.is_expected() => debug!(%from, reason = %end, "closed the connection of a peer"),
@@ -137,27 +133,22 @@ async fn serve_stream<H: Handler>(
 ) -> CloseReason {
     let (reader, mut writer) = split(stream);
     let mut reader = Reader::new(reader);
-    let me = identity.get();
+    let (me, timeline) = identity.get();
     let hello = match timeout(HANDSHAKE_TIMEOUT, reader.next()).await {
         Err(_) => return CloseReason::Silent,
         Ok(Err(end)) => return end,
         Ok(Ok(message)) => message,
     };
-    let point = identity.history().present;
     let admitted = match hello {
         Message::Hello(hello) => handshake::check_hello(me, &hello)
-            .and_then(|peer_kind| identity.check_timeline(&hello).and(Ok((hello, peer_kind)))),
+            .and_then(|kind| handshake::check_timeline(timeline, &hello).and(Ok((hello, kind)))),
         Message::IncompatibleHello { .. } => Err(Refusal::WrongVersion { here: VERSION }),
         _ => return CloseReason::UnexpectedMessage,
     };
     let response = match admitted {
-        // A caller without a recovery has nothing to compare, and may run a release that cannot read the point.
-        Ok((hello, _)) if !hello.point.has_recovery() => Message::Hello(handshake::new_hello(
-            me,
-            hello.from,
-            TimelinePoint::default(),
-        )),
-        Ok((hello, _)) => Message::Hello(handshake::new_hello(me, hello.from, point)),
+        Ok((hello, _)) => {
+            Message::Hello(handshake::new_hello(me, hello.from, TimelineId::default()))
+        }
         Err(refusal) => Message::Refused(refusal),
     };
     match timeout(HANDSHAKE_TIMEOUT, write_message(&mut writer, response)).await {
@@ -179,7 +170,6 @@ async fn serve_stream<H: Handler>(
         identity,
         ip_hints,
         hello,
-        timeline: point.timeline,
         peer_kind,
         handler,
         responses: Arc::clone(&responses),
@@ -205,8 +195,6 @@ struct IncomingConnection<H> {
     ip_hints: Option<Arc<IpHints>>,
     /// The peer's Hello.
     hello: Hello,
-    /// The timeline of this node during the handshake.
-    timeline: TimelineId,
     peer_kind: PeerKind,
     handler: Arc<H>,
     responses: Arc<ResponseQueue>,
@@ -270,7 +258,10 @@ impl<H: Handler> IncomingConnection<H> {
                 time_left_ms,
                 body,
             } => {
-                self.check_timeline()?;
+                let cluster = self.identity.get().0.cluster;
+                if self.peer_kind == PeerKind::Member && self.hello.cluster != cluster {
+                    return Err(CloseReason::NewIdentity);
+                }
                 let request = Request { group, epoch, body };
                 let time_left = Duration::from_millis(time_left_ms.into());
                 match self.check_request(to, &request) {
@@ -290,22 +281,11 @@ impl<H: Handler> IncomingConnection<H> {
         Ok(())
     }
 
-    /// Ends the connection if this node has entered a timeline that the handshake did not cover.
-    fn check_timeline(&self) -> Result<(), CloseReason> {
-        let history = self.identity.history();
-        if history.present.timeline == self.timeline || history.includes(self.hello.point) {
-            Ok(())
-        } else {
-            Err(CloseReason::NewTimeline)
-        }
-    }
-
     fn check_request(&self, to: NodeId, request: &Request) -> Result<(), Refusal> {
-        handshake::check_request(self.identity.get(), self.peer_kind, to, request.group)?;
-        // Another timeline may use the same epoch for other data. The caller connects again when it enters this one.
-        if request.group.shard().is_some()
-            && self.hello.point.timeline != self.identity.history().present.timeline
-        {
+        let (me, timeline) = self.identity.get();
+        handshake::check_request(me, self.peer_kind, to, request.group)?;
+        // Another timeline may use the same epoch for other data.
+        if request.group.shard().is_some() && self.hello.point.timeline != timeline {
             return Err(Refusal::Busy);
         }
         if self.draining {

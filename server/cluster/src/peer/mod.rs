@@ -29,7 +29,7 @@
 //! # Invariants
 //!
 //! - Only the node with the requested id handles a request.
-//! - Nodes that have [diverged](crate::timeline) get no connection.
+//! - No connection between members outlasts a change of either node's cluster.
 //! - A request is sent at most once, and its handler runs at most once.
 //! - If [`may_have_arrived`](crate::transport::TransportError::may_have_arrived) is false, no
 //!   handler will ever see the request, or the handler refused it.
@@ -56,10 +56,7 @@ mod outbox;
 mod peers;
 mod stream;
 
-pub(crate) use self::{
-    address_book::{AddressBook, Listing},
-    peers::PeerFilter,
-};
+pub(crate) use self::address_book::{AddressBook, Listing};
 pub use self::{
     handshake::{Identity, MemberId},
     ip_hints::IpHints,

@@ -2,12 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Debug,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -20,20 +18,10 @@ use super::{
     network::{DynNetwork, Network},
 };
 use crate::{
-    ids::NodeId,
     limits::PEERS_MAX,
     timeline::TimelineId,
     transport::{Address, Request, Transport, TransportError},
 };
-
-/// Decides which nodes may be called.
-pub(crate) trait PeerFilter: Debug + Send + Sync {
-    /// Whether `node` may be called without an examination.
-    fn has_admitted(&self, node: NodeId) -> bool;
-
-    /// Finds out whether the node `to` may be called. Returns `None` if it does not answer.
-    fn examine<'a>(&'a self, peers: &'a Peers, to: &'a Address) -> BoxFuture<'a, Option<bool>>;
-}
 
 /// Calls other nodes. Opens a connection to a node at the first call and closes it when it has been
 /// idle for a while.
@@ -46,7 +34,6 @@ pub struct Peers {
     ip_hints: Option<Arc<IpHints>>,
     identity: Identity,
     addresses: Arc<AddressBook>,
-    filter: OnceLock<Arc<dyn PeerFilter>>,
     links: Mutex<Links>,
 }
 
@@ -55,10 +42,8 @@ struct Links {
     by_address: BTreeMap<Address, Arc<Link>>,
     /// The tasks of these links, and of links that were replaced.
     tasks: JoinSet<()>,
-    /// The ids of this node when the links were opened.
-    me: MemberId,
-    /// Its timeline at that time.
-    timeline: TimelineId,
+    /// The identity of this node when the links were opened.
+    me: (MemberId, TimelineId),
     shutting_down: bool,
 }
 
@@ -70,19 +55,17 @@ impl Peers {
             network: Arc::new(network),
             identity,
             addresses: Arc::default(),
-            filter: OnceLock::new(),
             links: Mutex::default(),
         }
     }
 
-    /// Creates a second transport for this node, whose handshakes name no recovery.
-    pub(crate) fn without_history(&self) -> Self {
+    /// Creates a second transport for this node, whose handshakes name no cluster.
+    pub(crate) fn anonymous(&self) -> Self {
         Self {
             network: Arc::clone(&self.network),
             ip_hints: self.ip_hints.clone(),
-            identity: Identity::assigned(self.identity.get()),
+            identity: Identity::unassigned(),
             addresses: Arc::default(),
-            filter: OnceLock::new(),
             links: Mutex::default(),
         }
     }
@@ -97,41 +80,7 @@ impl Peers {
         &self.addresses
     }
 
-    /// Sets the filter of all later calls. Only the first filter counts.
-    pub(crate) fn set_filter(&self, filter: Arc<dyn PeerFilter>) {
-        let _ = self.filter.set(filter);
-    }
-
-    /// Fails unless the filter admits the node `to` before `deadline`.
-    pub(crate) async fn admit(
-        &self,
-        to: &Address,
-        deadline: Instant,
-    ) -> Result<(), TransportError> {
-        let Some(filter) = self.filter.get().filter(|it| !it.has_admitted(to.node)) else {
-            return Ok(());
-        };
-        let cause = match timeout_at(deadline, filter.examine(self, to)).await {
-            Ok(Some(true)) => return Ok(()),
-            Ok(Some(false)) => "it is kept out of the cluster",
-            Ok(None) => "it does not answer",
-            Err(_) => return Err(TransportError::TimedOut { sent: false }),
-        };
-        Err(TransportError::Unreachable(cause.to_owned()))
-    }
-
-    /// Like [`call`](Transport::call), bypassing the filter.
-    pub(crate) async fn call_unfiltered(
-        &self,
-        to: &Address,
-        request: Request,
-        deadline: Instant,
-    ) -> Result<Bytes, TransportError> {
-        self.call_at(&*self.addresses.route(to)?, request, deadline)
-            .await
-    }
-
-    /// Like [`call`](Transport::call), to exactly this address, bypassing the address book and the filter.
+    /// Like [`call`](Transport::call), to exactly this address, bypassing the address book.
     pub(crate) async fn call_at(
         &self,
         to: &Address,
@@ -152,7 +101,6 @@ impl Peers {
         deadline: Instant,
         limit: Instant,
     ) -> Result<Bytes, TransportError> {
-        self.admit(to, deadline).await?;
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
         call.response(deadline, limit).await
     }
@@ -202,12 +150,12 @@ impl Peers {
             return Err(TransportError::ShuttingDown);
         }
         let me = self.identity.get();
-        let timeline = self.identity.history().present.timeline;
-        if (links.me, links.timeline) != (me, timeline) {
-            // The Hellos of these connections are outdated. The connections close when they become
-            // idle.
+        if links.me != me {
+            // No link of a cluster may outlast this node's part in it. The links from before that close when idle.
+            if std::mem::replace(&mut links.me, me).0 != MemberId::default() {
+                links.tasks.abort_all();
+            }
             links.by_address.clear();
-            (links.me, links.timeline) = (me, timeline);
         }
         let begun = match links.by_address.get(to) {
             Some(link) => link.begin(to.node, request, deadline),
@@ -237,8 +185,8 @@ impl Peers {
         let task = LinkTask {
             network: Arc::clone(&self.network),
             ip_hints: self.ip_hints.clone(),
-            me: links.me,
-            identity: self.identity.clone(),
+            me: links.me.0,
+            timeline: links.me.1,
             to: to.clone(),
             addresses: Arc::clone(&self.addresses),
             link: Arc::clone(&link),
@@ -256,7 +204,6 @@ impl Transport for Peers {
         request: Request,
         deadline: Instant,
     ) -> Result<Bytes, TransportError> {
-        self.admit(to, deadline).await?;
         let call = self.begin(&*self.addresses.route(to)?, request, deadline)?;
         call.response(deadline, deadline).await
     }

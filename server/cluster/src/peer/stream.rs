@@ -39,7 +39,7 @@ pub(super) enum CloseReason {
     #[error("{0}")]
     Refused(Refusal),
     #[error("a recovery requires a new handshake")]
-    NewTimeline,
+    NewIdentity,
     #[error("idle")]
     Idle,
     #[error("finished")]

@@ -43,7 +43,7 @@ impl AddressHistory {
     pub(super) fn update(
         directory: &DataDir,
         (me, first): (NodeId, String),
-        (map, logged): (&ClusterMap, Option<&ClusterMap>),
+        (map, logged): (&ClusterMap, &ClusterMap),
         config: &Config,
     ) -> io::Result<Self> {
         let mut history = Self::load(directory, first);
@@ -56,8 +56,7 @@ impl AddressHistory {
         if has_cluster_moved && others().next().is_some() {
             if is_first_start {
                 // At a later start, the log may have the addresses from after this move.
-                let logged = logged.into_iter().flat_map(ClusterMap::addresses);
-                let logged = logged.filter(|to| to.node != me);
+                let logged = logged.addresses().filter(|to| to.node != me);
                 history.left_behind = logged.map(|to| (to.node, to.addr)).collect();
             }
             (history.left_behind).extend(others().map(|to| (to.node, to.addr)));

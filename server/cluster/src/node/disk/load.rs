@@ -6,7 +6,7 @@ use trandb_engine::{Layout, ShardId};
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
 
 use super::{
-    AddressHistory, ENTRIES, NodeDisk, SYNCED, UNSYNCED,
+    AddressHistory, ENTRIES, NodeDisk, OLD_NODE, REJOIN, SYNCED, UNSYNCED,
     addresses::REFUSED_AT,
     node_file::{NODE_STREAM, NodeFile},
 };
@@ -14,7 +14,9 @@ use crate::{
     bootstrap::Commitment,
     cluster_map::{BootstrapPlan, ClusterMap},
     codec::InvalidRecord,
-    group::{GroupStore, Replay, ReplayError, Settings, SlotState, StateMachine as _},
+    group::{
+        GroupStore, Replay, ReplayError, ReplicaState, Settings, SlotState, StateMachine as _,
+    },
     ids::GroupId,
     limits::SHARDS_MAX,
     node::{config::Config, replicas::replica::Replica},
@@ -93,6 +95,8 @@ pub struct StoredNode {
     /// `None` unless the node is a member.
     pub(in crate::node) groups: Option<StoredGroups>,
     pub(in crate::node) addresses: AddressHistory,
+    /// The addresses of the successor, if the node has set its files aside and has yet to join.
+    pub(in crate::node) successor: Option<String>,
 }
 
 /// The slots of all groups.
@@ -100,7 +104,7 @@ pub(in crate::node) struct StoredGroups {
     pub(in crate::node) members_group: Replay<ClusterMap>,
     /// The founding shards, and all others up to the last one with a record.
     pub(in crate::node) shards: Vec<Replay<Replica>>,
-    /// The last map from another node under which this one has restarted a shard.
+    /// See [`NodeFile::fetched_map`].
     pub(in crate::node) fetched_map: Option<ClusterMap>,
     settings: Settings,
 }
@@ -116,6 +120,18 @@ impl StoredNode {
         if directory.is_checkpoint() {
             return Err(LoadError::Checkpoint { path });
         }
+        let write_error = |cause| OpenError::Io {
+            action: "write to",
+            path: path.clone(),
+            cause,
+        };
+        if let Some(successor) = directory.property(OLD_NODE) {
+            let path = (directory.set_aside((REJOIN, &successor))).map_err(write_error)?;
+            tracing::warn!(
+                path,
+                "kept a checkpoint of the data that a recovery replaces: delete it unless you miss writes"
+            );
+        }
         let in_directory = |error| LoadError::of_replay(error, directory);
         let (journal, recovery) = Journal::open(directory, options)?;
         let journal = Arc::new(journal);
@@ -123,11 +139,6 @@ impl StoredNode {
         let commitment = file.commitment.clone();
         let mut groups = None;
         let mut addresses = AddressHistory::new(config.info.peer_addr.clone());
-        let write_error = |cause| OpenError::Io {
-            action: "write to",
-            path: path.clone(),
-            cause,
-        };
         if let Some(commitment @ Commitment { plan, node, .. }) = &commitment {
             check_owner(directory, commitment, config)?;
             groups = node.map(|_| StoredGroups::new(plan, &config.settings));
@@ -142,8 +153,8 @@ impl StoredNode {
             groups.replay(recovery, plan).map_err(in_directory)?;
             groups.fetched_map.clone_from(&file.fetched_map);
             let me = (*node, me.info.peer_addr.clone());
-            let (map, logged) = (groups.map(plan), groups.logged_map());
-            addresses = AddressHistory::update(directory, me, (&map, logged.as_ref()), config)
+            let (map, logged) = (groups.map(plan), groups.logged_map(plan));
+            addresses = AddressHistory::update(directory, me, (&map, &logged), config)
                 .map_err(write_error)?;
             if directory.property(ENTRIES).as_deref() != Some(SYNCED) {
                 groups.abstain(&journal)?;
@@ -167,6 +178,7 @@ impl StoredNode {
                 journal,
                 file: Mutex::new(file),
             },
+            successor: directory.property(REJOIN).filter(|_| groups.is_none()),
             commitment,
             groups,
             addresses,
@@ -220,25 +232,27 @@ impl StoredGroups {
         }
     }
 
-    /// The stored map of the cluster that was created from `plan`.
+    /// The newest stored map of the cluster that was created from `plan`.
     pub(in crate::node) fn map(&self, plan: &BootstrapPlan) -> ClusterMap {
-        let replica = self.members_group.replica.as_ref();
-        replica.map_or_else(
-            || ClusterMap::new(plan),
-            |replica| replica.read_with(Clone::clone),
-        )
+        self.map_after(plan, |_| {})
     }
 
-    /// The stored map with all changes in its log, or the fetched map if that is newer. The disk does not tell whether
-    /// the last entries of the log are committed.
-    pub(in crate::node) fn logged_map(&self) -> Option<ClusterMap> {
-        let replica = self.members_group.replica.as_ref()?;
-        let mut map = replica.read_with(Clone::clone);
-        for command in replica.unapplied_commands() {
-            let _ = map.apply(&command);
-        }
-        let maps = self.fetched_map.iter().cloned().chain([map]);
-        maps.max_by_key(|map| (map.cluster_epoch(), map.revision()))
+    /// The same with all changes in the log. The disk does not tell whether the last entries are committed.
+    pub(in crate::node) fn logged_map(&self, plan: &BootstrapPlan) -> ClusterMap {
+        let replica = self.members_group.replica.iter();
+        let log = replica.flat_map(ReplicaState::unapplied_commands);
+        self.map_after(plan, |map| log.for_each(|command| _ = map.apply(&command)))
+    }
+
+    fn map_after(&self, plan: &BootstrapPlan, change: impl FnOnce(&mut ClusterMap)) -> ClusterMap {
+        let replica = self.members_group.replica.as_ref();
+        let mut map =
+            replica.map_or_else(|| ClusterMap::new(plan), |it| it.read_with(Clone::clone));
+        change(&mut map);
+        let fetched = self.fetched_map.clone();
+        fetched
+            .filter(|it| it.revision() > map.revision())
+            .unwrap_or(map)
     }
 
     /// Continues the streams of all groups that the cluster may come to have, in the order of their ids.

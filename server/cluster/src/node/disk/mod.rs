@@ -3,13 +3,20 @@
 //! Each group has the stream of its id in the journal. The stream of [`GroupId::NODE`] has no records:
 //! its snapshot file is the [`NodeFile`].
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use trandb_engine::ShardId;
 use trandb_storage::{Journal, SnapshotError};
 
 use self::node_file::NodeFile;
-use crate::{bootstrap::Commitment, cluster_map::ClusterMap, ids::Epoch};
+use crate::{
+    bootstrap::Commitment,
+    cluster_map::ClusterMap,
+    ids::{ClusterId, Epoch},
+};
 
 mod addresses;
 mod first_node;
@@ -28,11 +35,20 @@ const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;
 const SYNCED: &str = "synced";
 const UNSYNCED: &str = "unsynced";
 
-/// The property of a survivor's directory whose cluster has gone on without it.
+/// The property with the id of the cluster that the node has left for a recovery.
+const FROZEN: &str = "frozen";
+
+/// The property of a survivor that release `7c92d88c` has stopped. Such a node counts as frozen.
 const OVERTAKEN: &str = "overtaken";
 
 /// The property with the epoch of the cluster in which the node has exited as a former member.
 const EVICTED_IN: &str = "evicted-in";
+
+/// The property of an old node, with the addresses of the successor. The next start sets its files aside.
+const OLD_NODE: &str = "old-node";
+
+/// The property with those addresses afterwards.
+const REJOIN: &str = "rejoin";
 
 /// The data directory of a running node.
 pub(super) struct NodeDisk {
@@ -46,11 +62,13 @@ impl NodeDisk {
         &self.journal
     }
 
-    /// Stores the commitment durably, or fails the journal. Blocks for the disk.
-    pub(super) fn store_commitment(&self, commitment: Option<&Commitment>) {
-        if let Err(error) = self.change_file(|file| file.commitment = commitment.cloned()) {
-            self.journal.fail(error);
-        }
+    /// Stores the commitment, together with a fetched `map` if there is one. Blocks for the disk.
+    pub(super) fn store_commitment(
+        &self,
+        commitment: Option<Commitment>,
+        map: Option<&ClusterMap>,
+    ) -> Result<(), SnapshotError> {
+        self.change_file(|file| (file.commitment, file.fetched_map) = (commitment, map.cloned()))
     }
 
     /// Stores a map that is ahead of the node's replica of the members group. Blocks for the disk.
@@ -86,33 +104,37 @@ impl NodeDisk {
         }
     }
 
-    /// Whether an earlier start has found the node overtaken.
-    pub(super) fn is_overtaken(&self) -> bool {
-        self.journal.directory().property(OVERTAKEN).is_some()
+    /// Whether the node has left `cluster` for a recovery.
+    pub(super) fn is_frozen(&self, cluster: ClusterId) -> bool {
+        let property = |name| self.journal.directory().property(name);
+        property(FROZEN) == Some(cluster.to_string()) || property(OVERTAKEN).is_some()
     }
 
-    /// Keeps the node from starting while the others are down for a moment. Blocks for the disk.
-    pub(super) fn mark_as_overtaken(&self) {
-        if let Err(error) = self.journal.directory().set_property(OVERTAKEN, "yes") {
-            tracing::warn!(%error, "cannot mark the data directory as overtaken: do not start it again");
+    /// Records that the node has left `cluster`. The mark ends when the node has another cluster. Blocks for the disk.
+    pub(super) fn mark_as_frozen(&self, cluster: ClusterId) -> io::Result<()> {
+        let cluster = cluster.to_string();
+        let changes = [(FROZEN, Some(cluster.as_str())), (OVERTAKEN, None)];
+        self.journal.directory().change_properties(&changes)
+    }
+
+    /// Lets the next start set the files aside and join the nodes at `addresses`, or fails the journal. Blocks for the disk.
+    pub(super) fn mark_as_old(&self, addresses: &str) {
+        let directory = self.journal.directory();
+        if let Err(error) = directory.set_property(OLD_NODE, addresses) {
+            self.journal.fail(error);
         }
     }
 
-    /// The epoch of the cluster in which the node has exited as a former member.
-    pub(super) fn evicted_in(&self) -> Option<Epoch> {
-        let epoch = self.journal.directory().property(EVICTED_IN)?;
-        epoch.parse().ok().map(Epoch)
+    /// Whether the node has exited as a former member.
+    pub(super) fn is_evicted(&self) -> bool {
+        self.journal.directory().property(EVICTED_IN).is_some()
     }
 
-    /// Keeps the node from starting unless it reaches the cluster of that epoch, or ends that. Blocks for the disk.
-    pub(super) fn set_evicted_in(&self, epoch: Option<Epoch>) {
-        let value = epoch.map(|epoch| epoch.0.to_string());
-        if let Err(error) = self
-            .journal
-            .directory()
-            .change_properties(&[(EVICTED_IN, value.as_deref())])
-        {
-            tracing::warn!(%error, "cannot record in the data directory whether this node is a member");
+    /// Keeps the node from starting again: its own map may lack the eviction in this `epoch`. Blocks for the disk.
+    pub(super) fn mark_as_evicted(&self, epoch: Epoch) {
+        let directory = self.journal.directory();
+        if let Err(error) = directory.set_property(EVICTED_IN, &epoch.to_string()) {
+            tracing::warn!(%error, "cannot mark the data directory as a former member's: do not start it again");
         }
     }
 

@@ -17,7 +17,7 @@ pub(super) const NODE_STREAM: StreamId = StreamId(GroupId::NODE.0 as u64);
 #[derive(Clone, Default)]
 pub(super) struct NodeFile {
     pub(super) commitment: Option<Commitment>,
-    /// The last map from another node under which this one has restarted a shard.
+    /// The last map from another node with which this one has joined a cluster, or has restarted a shard.
     pub(super) fetched_map: Option<ClusterMap>,
 }
 

@@ -38,6 +38,7 @@ fn healthy() -> NodeStatus {
     };
     NodeStatus {
         leader_zone: None,
+        checkpoints: Vec::new(),
         partitioning: trandb_common::Partitioning::NONE,
         shard_bytes: Vec::new(),
         target_shards: std::num::NonZeroU16::MIN,

@@ -14,7 +14,7 @@ use trandb_engine::Stamp;
 use crate::{
     node::{
         lifecycle::Lifecycle,
-        peer_request::{self, PeerRequest},
+        messages::peer_request::{self, PeerRequest},
         replicas::groups::Groups,
     },
     peer::Peers,

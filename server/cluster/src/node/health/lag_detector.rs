@@ -16,7 +16,7 @@ use crate::{
 const LAG_ROUNDS: usize = 10;
 
 /// The log indexes of one voter and its leader.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     voter: (NodeId, ShardId),
     stored: Option<u64>,
     applied_at_leader: Option<u64>,
@@ -28,7 +28,7 @@ pub(crate) struct LagDetector(BTreeMap<(NodeId, ShardId), VecDeque<Option<u64>>>
 
 impl LagDetector {
     /// Returns each node that lags, with one of its shards.
-    pub(super) fn record_round(&mut self, round: Vec<Progress>) -> BTreeMap<NodeId, ShardId> {
+    pub(crate) fn record_round(&mut self, round: Vec<Progress>) -> BTreeMap<NodeId, ShardId> {
         let (mut earlier, mut lagging) = (std::mem::take(&mut self.0), BTreeMap::new());
         for progress in round {
             let mut indexes = earlier.remove(&progress.voter).unwrap_or_default();
@@ -43,7 +43,7 @@ impl LagDetector {
 }
 
 /// The progress of the other voters of the shards that this node leads, without the `excused` nodes.
-pub(super) fn progress_of_voters(groups: &Groups, excused: &BTreeSet<NodeId>) -> Vec<Progress> {
+pub(crate) fn progress_of_voters(groups: &Groups, excused: &BTreeSet<NodeId>) -> Vec<Progress> {
     let mut round = Vec::new();
     for (shard, slot) in groups.shards() {
         let Some(leader) = slot.current_replica().filter(RaftGroup::is_leader) else {

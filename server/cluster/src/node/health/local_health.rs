@@ -10,12 +10,15 @@ use trandb_database::traffic::TrafficSource;
 use trandb_engine::ShardId;
 use trandb_storage::{DiskState, Journal};
 
-use super::{memory::LocalMemory, standstill::Standstill};
+use super::standstill::Standstill;
 use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, Role},
     ids::{GroupId, NodeId},
-    node::replicas::{groups::Groups, incoming_shards::IncomingShards},
+    node::{
+        memory::{LocalMemory, incoming_shards::IncomingShards},
+        replicas::groups::Groups,
+    },
     node_health::{DiskCondition, HealthReport, LedShard, Obstacles, Transfer},
 };
 
@@ -32,6 +35,8 @@ pub(crate) struct LocalHealth {
     pub(crate) lagging: watch::Sender<BTreeMap<NodeId, ShardId>>,
     /// Its transfers of leadership that have not lasted.
     pub(crate) transfers: watch::Sender<BTreeMap<GroupId, Transfer>>,
+    /// The nodes of other sides of its database that run, each by its name and address.
+    pub(crate) other_sides: watch::Sender<Vec<String>>,
     /// Unset until it serves clients.
     pub(crate) traffic: OnceLock<TrafficSource>,
 }
@@ -94,6 +99,7 @@ impl LocalHealth {
             declined: self.incoming.declined(),
             transfers: self.transfers.borrow().clone(),
             headroom: Some(self.memory.budget.ceiling().headroom()),
+            checkpoints: groups.checkpoints.paths(),
             obstacles: Obstacles {
                 has_full_outcomes: self.memory.budget.report().has_full_outcomes(),
                 split: self.resharding.obstacle(),

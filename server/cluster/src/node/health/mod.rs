@@ -1,18 +1,17 @@
 //! What a node knows of its own state and of its peers, and how it reports that.
 //!
-//! [`prober`] collects it, and [`status`] shows it.
+//! The [prober](super::supervision::prober) collects it, and [`status`] shows it.
 
 pub(super) mod clock_sync;
+pub(super) mod consistency;
 pub(super) mod failure_detector;
-pub(super) mod headroom;
 pub(super) mod lag_detector;
 pub(super) mod liveness;
 pub(super) mod local_health;
-pub(super) mod memory;
 pub(super) mod peer_health;
-pub(super) mod prober;
 pub(super) mod problems;
 pub(super) mod report;
 pub(super) mod standstill;
 pub(super) mod status;
+pub(super) mod summaries;
 pub(super) mod usage_board;

@@ -47,6 +47,10 @@ pub enum ProblemKind {
     NotRebuilt(ShardId),
     /// It should lead this group, and has not kept the leadership when it got it.
     TransferFails(GroupId),
+    /// It reaches these nodes of another side of its database.
+    OtherCluster(String),
+    /// It has begun a recovery that is not finished.
+    RecoveryUnfinished,
 }
 
 impl ProblemKind {
@@ -64,6 +68,8 @@ impl ProblemKind {
             Self::CutOff(_) => "node_cut_off",
             Self::ReplicaLags(_) | Self::NotRebuilt(_) => "replica_lags",
             Self::TransferFails(_) => "transfer_fails",
+            Self::OtherCluster(_) => "other_cluster",
+            Self::RecoveryUnfinished => "recovery_unfinished",
         }
     }
 
@@ -87,6 +93,11 @@ impl ProblemKind {
             Self::TransferFails(_) => {
                 "Check its network, or prefer another zone: `trandb cluster leader-zone --help`."
             }
+            Self::OtherCluster(_) => {
+                "Send all clients to the cluster that you keep. Stop the other nodes, keep their directories, and \
+                 start them with empty ones."
+            }
+            Self::RecoveryUnfinished => "Repeat `trandb cluster recover`.",
             Self::OutcomesFull => {
                 "Make clients acknowledge their outcomes, or raise --memory-limit."
             }
@@ -139,6 +150,8 @@ impl fmt::Display for ProblemKind {
             Self::OutcomesFull => f.write_str(
                 "its budget for outcomes or its memory is full, so its busiest shards refuse writes with an id",
             ),
+            Self::OtherCluster(nodes) => write!(f, "there are two clusters: it was recovered apart from {nodes}"),
+            Self::RecoveryUnfinished => f.write_str("its recovery is not finished, so it serves nothing"),
             Self::CutOff(other) => write!(f, "no contact with {other}, which is running"),
             Self::NotRebuilt(shard) => write!(f, "it has yet to receive the recovered shard {shard}"),
             Self::ReplicaLags(shard) => write!(

@@ -6,7 +6,7 @@ use super::{
     problems::NodeProblem,
     status::{GroupStatus, MemberStatus, NodeStatus},
 };
-use crate::{cluster_map::MemberState, group::Role, ids::NodeId, node::recovery::RecoveredGroup};
+use crate::{cluster_map::MemberState, group::Role, ids::NodeId};
 
 impl NodeStatus {
     /// Returns the response of `GET /cluster`.
@@ -27,18 +27,12 @@ impl NodeStatus {
             wire::NodeProblem::new(member, kind.name(), kind.to_string(), kind.remedy())
         });
         overview.problems = problems.collect();
-        overview
-    }
-}
-
-impl From<RecoveredGroup> for wire::RecoveredGroup {
-    fn from(group: RecoveredGroup) -> Self {
-        Self {
-            shard: group.shard.map(|shard| shard.0),
-            epoch: group.epoch.0,
-            node: group.survivor.0,
-            empty: group.is_empty,
+        for checkpoint in &self.checkpoints {
+            let mut listed = wire::Checkpoint::default();
+            (listed.member, listed.path) = checkpoint.clone();
+            overview.checkpoints.push(listed);
         }
+        overview
     }
 }
 

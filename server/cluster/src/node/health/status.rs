@@ -23,7 +23,10 @@ use crate::{
     cluster_map::{ClusterMap, MemberState, NodeInfo},
     group::{Group as _, RaftGroup, Role, StateMachine, Status},
     ids::{Epoch, GroupId, NodeId},
-    node::replicas::{groups::Groups, replica::Replica, slot::ReplicaSlot},
+    node::{
+        names::node_name,
+        replicas::{groups::Groups, replica::Replica, slot::ReplicaSlot},
+    },
     node_health::{HealthReport, SplitObstacle},
     peer::MemberId,
 };
@@ -53,6 +56,8 @@ pub struct NodeStatus {
     pub departing: Vec<MemberStatus>,
     /// The problems of all nodes, this one included.
     pub problems: Vec<NodeProblem>,
+    /// The checkpoints of all nodes that respond: the name of the node, and the path.
+    pub checkpoints: Vec<(String, String)>,
     /// The members group, then the shards.
     pub groups: Vec<GroupStatus>,
     /// Whether another node has taken this node's name, or it was removed. It should exit.
@@ -111,7 +116,6 @@ pub struct GroupStatus {
 
 /// Reports the status of this node and its cluster.
 pub(crate) struct StatusReporter {
-    pub(crate) me: MemberId,
     pub(crate) groups: Arc<Groups>,
     pub(crate) local_health: Arc<LocalHealth>,
     pub(crate) peer_health: watch::Receiver<PeerHealth>,
@@ -146,9 +150,9 @@ impl StatusReporter {
             || reports.any(|report| {
                 matches!(report.obstacles.split, Some(SplitObstacle::Unavailable(_)))
             });
-        let evicted = self.groups.eviction().is_some();
+        let (me, evicted) = (self.groups.me(), self.groups.eviction().is_some());
         let ready = !evicted
-            && !self.groups.awaits_upgrade()
+            && !self.groups.is_paused()
             && !self.local_health.is_stalled()
             && self.has_caught_up.load(Ordering::Relaxed)
             && has_children
@@ -161,7 +165,7 @@ impl StatusReporter {
                 .or_else(|| peers.shard_bytes(shard))
         };
         self.groups.map(|map| NodeStatus {
-            me: self.me,
+            me,
             map_version: map.version(),
             protocol: map.protocol(),
             replicas: map.replicas(),
@@ -175,11 +179,26 @@ impl StatusReporter {
                 .collect(),
             members: member_statuses(map, &peers.suspects),
             departing: departing_statuses(map, &peers.suspects),
-            problems: find_problems(map, &peers, &own, &groups),
+            problems: find_problems(map, &peers, &own, &groups, self.recovery_problems(map)),
+            checkpoints: (peers.reports.values().chain([&own]))
+                .flat_map(|it| {
+                    (it.checkpoints.iter()).map(|path| (node_name(map, it.node), path.clone()))
+                })
+                .collect(),
             evicted,
             ready,
             groups,
         })
+    }
+
+    /// The problems that only this node reports.
+    fn recovery_problems(&self, map: &ClusterMap) -> [Option<ProblemKind>; 2] {
+        let others = self.local_health.other_sides.borrow();
+        let is_unfinished = self.groups.is_frozen() || map.is_settling();
+        [
+            (!others.is_empty()).then(|| ProblemKind::OtherCluster(others.join(", "))),
+            is_unfinished.then_some(ProblemKind::RecoveryUnfinished),
+        ]
     }
 
     /// Whether this node or another one knows an active leader of `shard`.
@@ -207,7 +226,7 @@ impl StatusReporter {
     /// heartbeats, so its leader stays active.
     fn can_commit(&self, peers: &PeerHealth, voters: &[BTreeSet<NodeId>]) -> bool {
         let is_stalled = |node: &NodeId| {
-            peers.is_stalled(*node) || *node == self.me.node && self.local_health.is_stalled()
+            peers.is_stalled(*node) || *node == self.groups.node && self.local_health.is_stalled()
         };
         let stores = |node: &&NodeId| !is_stalled(node) && !peers.suspects.contains(node);
         voters.iter().all(|voters| {
@@ -225,7 +244,7 @@ impl StatusReporter {
         }
         let votes = |group: &GroupStatus| {
             let mut sets = group.voters.iter();
-            sets.any(|voters| voters.contains(&self.me.node))
+            sets.any(|voters| voters.contains(&self.groups.node))
         };
         self.has_been_ready.load(Ordering::Relaxed)
             && groups
@@ -259,6 +278,7 @@ fn find_problems(
     peers: &PeerHealth,
     own: &HealthReport,
     groups: &[GroupStatus],
+    local: [Option<ProblemKind>; 2],
 ) -> Vec<NodeProblem> {
     let reports = peers.reports.values().chain([own]);
     let responds = |node: &NodeId| reports.clone().any(|report| report.node == *node);
@@ -295,6 +315,7 @@ fn find_problems(
         .cut_links()
         .filter_map(|(from, to)| Some((from, ProblemKind::CutOff(map.info(to)?.name.clone()))));
     let all = reported
+        .chain(local.into_iter().flatten().map(|kind| (own.node, kind)))
         .chain(cut_off)
         .chain(lagging)
         .chain(failed)

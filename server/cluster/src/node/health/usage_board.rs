@@ -13,7 +13,7 @@ use crate::{
     ids::NodeId,
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        peer_request::{self, PeerRequest},
+        messages::peer_request::{self, PeerRequest},
         replicas::groups::Groups,
     },
     peer::Peers,

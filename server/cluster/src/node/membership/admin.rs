@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    num::{NonZeroU8, NonZeroU16},
+    num::NonZeroU16,
     sync::Arc,
     time::Duration,
 };
@@ -13,20 +13,21 @@ use tokio::{
     time::{Instant, sleep},
 };
 use trandb_common::Partitioning;
-use trandb_database::{cluster_admin::AdminError, protocol::ProtocolVersion};
+use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
 
-use super::admin_command::{AdminCommand, AdminReply};
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply},
     group::{Group as _, ProposeError, RaftGroup, ReadError, Role, StateMachine},
     ids::{Epoch, NodeId},
-    limits::REPLICA_BYTES,
-    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT, ROLL_CALL_TIMEOUT},
+    limits::{LEADER_TRANSFER_TIMEOUT, MEMBERS_PROPOSE_TIMEOUT, REPLICA_BYTES, ROLL_CALL_TIMEOUT},
     node::{
         health::peer_health::PeerHealth,
+        messages::{
+            admin_command::{AdminCommand, AdminReply},
+            peer_request::{self, PeerRequest},
+        },
         names::node_name,
-        peer_request::{self, PeerRequest},
         replicas::{groups::Groups, slot::ReplicaSlot},
         requests::local_replicas::LocalReplicas,
     },
@@ -48,16 +49,6 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Removes the member `name` from the cluster.
-    pub(crate) async fn remove_member(
-        &self,
-        name: &str,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let command = AdminCommand::RemoveMember(name.to_owned());
-        self.run_at_leader(&command, deadline).await
-    }
-
     /// Makes the member `name` the leader of `shard`, or of the members group if `shard` is `None`.
     pub(crate) async fn transfer_leadership(
         &self,
@@ -71,41 +62,6 @@ impl Admin {
         let to = self.groups.map(|map| member_named(map, name));
         let to = to.ok_or(AdminError::UnknownMember)?;
         let command = AdminCommand::TransferLeadership { shard, to };
-        self.run_at_leader(&command, deadline).await
-    }
-
-    /// Sets the number of replicas of each shard.
-    pub(crate) async fn set_replicas(
-        &self,
-        replicas: NonZeroU8,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let command = AdminCommand::SetReplicas(replicas);
-        self.run_at_leader(&command, deadline).await
-    }
-
-    /// Sets the zone whose members should lead.
-    pub(crate) async fn set_leader_zone(
-        &self,
-        zone: String,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        self.run_at_leader(&AdminCommand::SetLeaderZone(zone), deadline)
-            .await
-    }
-
-    /// Sets the number of shards that splits are to reach.
-    pub(crate) async fn reshard(
-        &self,
-        count: NonZeroU16,
-        partitioning: Partitioning,
-        deadline: Instant,
-    ) -> Result<(), AdminError> {
-        let command = if partitioning.is_empty() {
-            AdminCommand::Reshard(count)
-        } else {
-            AdminCommand::ReshardPartitioned(count, partitioning)
-        };
         self.run_at_leader(&command, deadline).await
     }
 
@@ -132,15 +88,8 @@ impl Admin {
         if let Some(error) = find_short_of_memory(&map, count, &memory, headroom, sizes) {
             return AdminReply::Failed(error);
         }
-        let change = match self.absent_members().await {
-            absent if !partitioning.is_empty() => MapCommand::ReshardPartitioned(
-                count,
-                absent.unwrap_or_default(),
-                partitioning.clone(),
-            ),
-            Some(absent) => MapCommand::ReshardWithout(count, absent),
-            None => MapCommand::Reshard(count),
-        };
+        let absent = self.absent_members().await;
+        let change = MapCommand::ReshardPartitioned(count, absent, partitioning.clone());
         change_map(&self.groups, change).await
     }
 
@@ -168,30 +117,18 @@ impl Admin {
         count: NonZeroU16,
         partitioning: &Partitioning,
     ) -> AdminReply {
-        let change = match self.absent_members().await {
-            absent if epoch != Epoch::FIRST => {
-                let absent = absent.unwrap_or_default();
-                MapCommand::RecordShardsIn(epoch, count, absent, partitioning.clone())
-            }
-            absent if !partitioning.is_empty() => MapCommand::RecordPartitionedShards(
-                count,
-                absent.unwrap_or_default(),
-                partitioning.clone(),
-            ),
-            Some(absent) => MapCommand::RecordShardsWithout(count, absent),
-            None => MapCommand::RecordShards(count),
-        };
+        let absent = self.absent_members().await;
+        let change = MapCommand::RecordShardsIn(epoch, count, absent, partitioning.clone());
         change_map(&self.groups, change).await
     }
 
-    /// Finds the members that do not respond now; the failure detector knows of a death only seconds later. Returns
-    /// `None` if there are none, or if this node cannot tell the map of them.
-    pub(in crate::node) async fn absent_members(&self) -> Option<BTreeSet<NodeId>> {
+    /// Finds the members that do not respond now, if this node leads the members group. The failure detector knows of
+    /// a death only seconds later.
+    pub(in crate::node) async fn absent_members(&self) -> BTreeSet<NodeId> {
         if !self.groups.members_group().is_leader() {
-            return None;
+            return BTreeSet::new();
         }
-        let absent: BTreeSet<_> = self.roll_call().await.into_keys().collect();
-        (!absent.is_empty()).then_some(absent)
+        self.roll_call().await.into_keys().collect()
     }
 
     /// Finds out for each other member whether it answers now, or refuses or closes its connection. A member that is
@@ -293,17 +230,13 @@ impl Admin {
             AdminCommand::RecordShardsIn(epoch, count, patterns) => {
                 self.record_shards(*epoch, *count, patterns).await
             }
-            &AdminCommand::DeclareDead(node) => {
-                change_map(groups, MapCommand::SetLiveness { node, dead: true }).await
+            AdminCommand::RecoverShard { .. }
+            | AdminCommand::RaiseProtocol(..)
+            | AdminCommand::DeclareDead(_)
+            | AdminCommand::Unsettle
+            | AdminCommand::RaiseEpoch => {
+                AdminReply::Failed(AdminError::EarlierRelease("that you have asked".to_owned()))
             }
-            AdminCommand::Unsettle => change_map(groups, MapCommand::Unsettle).await,
-            AdminCommand::RaiseEpoch => change_map(groups, MapCommand::RaiseEpoch).await,
-            AdminCommand::RaiseProtocol(to, members) => raise_protocol(groups, *to, members).await,
-            AdminCommand::RecoverShard {
-                shard,
-                epoch,
-                survivor,
-            } => recover_shard(groups, *shard, *epoch, *survivor).await,
             AdminCommand::TransferLeadership { to, .. }
                 if self.peer_health.borrow().unfit().contains(to) =>
             {
@@ -429,48 +362,6 @@ async fn change_map(groups: &Groups, change: MapCommand) -> AdminReply {
         Ok(_) => AdminReply::Done,
         Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
         Err(_) => AdminReply::NotLeader(None),
-    }
-}
-
-/// Raises the protocol at the leader of the members group. Fails if a node has joined that is not among `members`.
-async fn raise_protocol(
-    groups: &Groups,
-    to: ProtocolVersion,
-    members: &BTreeSet<NodeId>,
-) -> AdminReply {
-    let raise = MapCommand::RaiseProtocol {
-        to,
-        members: members.clone(),
-    };
-    let reply = change_map(groups, raise).await;
-    let map = groups.map(Clone::clone);
-    if !matches!(reply, AdminReply::Done) || map.protocol() >= to {
-        return reply;
-    }
-    match map.node_ids().difference(members).next() {
-        Some(new) => AdminReply::Failed(AdminError::MayHoldNewerData(node_name(&map, *new))),
-        // The new member was removed meanwhile.
-        None => AdminReply::NotLeader(None),
-    }
-}
-
-/// Begins a new epoch of a shard at the leader of the members group.
-async fn recover_shard(
-    groups: &Groups,
-    shard: ShardId,
-    epoch: Epoch,
-    survivor: NodeId,
-) -> AdminReply {
-    let recover = MapCommand::Recover {
-        shard,
-        epoch,
-        survivor,
-    };
-    match groups.propose_map_change(recover).await {
-        Ok(MapReply::Recovered) => AdminReply::Done,
-        Ok(MapReply::StaleEpoch(_)) => AdminReply::Failed(AdminError::AlreadyRecovered),
-        Err(ProposeError::NotLeader { leader }) => AdminReply::NotLeader(leader),
-        Ok(_) | Err(_) => AdminReply::NotLeader(None),
     }
 }
 

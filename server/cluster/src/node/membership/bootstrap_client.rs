@@ -3,29 +3,28 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse, Bootstrapper, IncarnationId, InitialMember},
-    cluster_map::NodeInfo,
+    cluster_map::{ClusterMap, NodeInfo},
     codec::{decode, encode},
     ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::{PEER_REQUEST_TIMEOUT, REACHABILITY_TIMEOUT},
-    node::disk::NodeDisk,
+    node::{disk::NodeDisk, messages::peer_request::PeerRequest},
     node_health::NodeHealth,
     peer::Peers,
-    timeline::TimelinePoint,
-    transport::{Address, Request, Transport as _},
+    transport::{Address, Request, Transport as _, TransportError},
 };
 
 /// Sends bootstrap requests as the current incarnation of this node.
 pub(crate) struct BootstrapClient {
     pub(crate) info: NodeInfo,
-    /// The flag of the [start lock](super::start_lock): the latest stored recovery, while the flag is raised.
-    pub(super) start_flag: watch::Sender<Option<TimelinePoint>>,
-    pub(super) peers: Arc<Peers>,
+    pub(crate) peers: Arc<Peers>,
+    /// Calls without a cluster's id, and so reaches the other sides of the database too.
+    pub(crate) anonymous: Peers,
     bootstrapper: Mutex<Bootstrapper>,
-    disk: Option<Arc<NodeDisk>>,
+    pub(in crate::node) disk: Option<Arc<NodeDisk>>,
 }
 
 impl BootstrapClient {
@@ -37,7 +36,7 @@ impl BootstrapClient {
     ) -> Self {
         Self {
             info,
-            start_flag: watch::Sender::default(),
+            anonymous: peers.anonymous(),
             peers,
             bootstrapper: Mutex::new(bootstrapper),
             disk,
@@ -51,15 +50,21 @@ impl BootstrapClient {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes a step that may change the commitment. A new one is stored under the lock, so that no
-    /// response shows it earlier. That blocks for the disk, about twice in the life of a node.
-    pub(crate) fn commit<R>(&self, step: impl FnOnce(&mut Bootstrapper) -> R) -> R {
+    /// Takes a step that may change the commitment. A new one is stored with the cluster's `map`, under the lock, so that
+    /// no response shows it earlier. That blocks for the disk, about twice in the life of a node.
+    pub(crate) fn commit<R>(
+        &self,
+        map: Option<&ClusterMap>,
+        step: impl FnOnce(&mut Bootstrapper) -> R,
+    ) -> R {
         let mut bootstrapper = self.bootstrapper();
         let before = bootstrapper.commitment();
         let result = step(&mut bootstrapper);
         let after = bootstrapper.commitment();
-        if let Some(disk) = self.disk.as_ref().filter(|_| after != before) {
-            disk.store_commitment(after.as_ref());
+        if let Some(disk) = self.disk.as_ref().filter(|_| after != before)
+            && let Err(error) = disk.store_commitment(after, map)
+        {
+            disk.journal().fail(error);
         }
         result
     }
@@ -71,7 +76,7 @@ impl BootstrapClient {
         request: &BootstrapRequest,
     ) -> Option<BootstrapResponse> {
         let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        send_over(&self.peers, addr, request, deadline).await
+        send_over(&self.peers, addr, request, deadline).await.ok()
     }
 
     /// The request that asks another node for its state, and for the owner of this node's name.
@@ -91,12 +96,21 @@ impl BootstrapClient {
         }
     }
 
+    /// Fetches the map of the member that runs at `addr` now.
+    pub(crate) async fn fetch_map(&self, addr: String) -> Option<(NodeId, ClusterMap)> {
+        // A member that has restarted has another id than this node's map says.
+        let to = self.identify(addr).await?;
+        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+        let response = (self.peers).call_at(&to, PeerRequest::ClusterMap.to_request(), deadline);
+        Some((to.node, ClusterMap::decode(&response.await.ok()?).ok()?))
+    }
+
     /// Whether this incarnation answers at `addr`. A member that others cannot reach would never
     /// get a vote.
     pub(crate) async fn is_reachable(&self, incarnation: IncarnationId, addr: &str) -> bool {
         let request = self.discover_request();
         let deadline = Instant::now() + REACHABILITY_TIMEOUT;
-        match send_over(&self.peers, addr, &request, deadline).await {
+        match send_over(&self.peers, addr, &request, deadline).await.ok() {
             Some(BootstrapResponse::Unjoined(node)) => node.member.incarnation == incarnation,
             Some(BootstrapResponse::Member {
                 incarnation: theirs,
@@ -117,7 +131,7 @@ impl BootstrapClient {
         let deadline = Instant::now() + REACHABILITY_TIMEOUT;
         matches!(
             send_over(&self.peers, &at.addr, &request, deadline).await,
-            Some(BootstrapResponse::Member { name: theirs, name_owner, .. })
+            Ok(BootstrapResponse::Member { name: theirs, name_owner, .. })
                 if theirs == name && name_owner == Some(at.node)
         )
     }
@@ -140,13 +154,13 @@ impl BootstrapClient {
     }
 }
 
-/// Sends a request over `peers` to the node at `addr`. Returns `None` without a response.
-pub(super) async fn send_over(
+/// Sends a request over `peers` to the node at `addr`.
+pub(crate) async fn send_over(
     peers: &Peers,
     addr: &str,
     request: &BootstrapRequest,
     deadline: Instant,
-) -> Option<BootstrapResponse> {
+) -> Result<BootstrapResponse, TransportError> {
     let to = Address {
         node: NodeId::NONE,
         addr: addr.to_owned(),
@@ -156,13 +170,9 @@ pub(super) async fn send_over(
         epoch: Epoch::FIRST,
         body: encode(request),
     };
-    match peers.call(&to, request, deadline).await {
-        Ok(response) => decode(&response),
-        Err(error) => {
-            tracing::debug!(addr, %error, "no response");
-            None
-        }
-    }
+    let response = peers.call(&to, request, deadline).await;
+    let response = response.inspect_err(|error| tracing::debug!(addr, %error, "no response"))?;
+    decode(&response).ok_or(TransportError::Failed)
 }
 
 /// The health in a response of a member of `cluster`. Returns `None` for any other response: a

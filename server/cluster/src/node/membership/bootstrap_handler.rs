@@ -3,21 +3,21 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use tokio::time::Instant;
-use trandb_database::{clock::Clock, protocol::ProtocolVersion};
+use trandb_database::{
+    clock::Clock,
+    protocol::{ProtocolVersion, SUCCESSORS},
+};
 
-use super::{bootstrap_client::BootstrapClient, upgrade::reported_version};
+use super::{
+    bootstrap_client::BootstrapClient, relocation::record_left_behind, upgrade::reported_version,
+};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
-    cluster_map::{MapCommand, MapReply, Registration},
-    codec::{decode, encode},
-    group::{Group as _, ProposeError},
-    ids::{ClusterId, NodeId},
-    limits::PEER_REQUEST_TIMEOUT,
+    cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
+    group::ProposeError,
+    ids::ClusterId,
     node::{health::local_health::LocalHealth, replicas::groups::Groups},
     node_health::NodeHealth,
-    transport::Refusal,
 };
 
 /// Answers bootstrap requests.
@@ -33,55 +33,51 @@ impl BootstrapHandler {
     pub(crate) async fn handle(
         &self,
         groups: Option<&Groups>,
-        from: NodeId,
-        body: &[u8],
-    ) -> Result<Bytes, Refusal> {
-        let request = decode(body).ok_or(Refusal::Malformed)?;
-        if let (Some(groups), BootstrapRequest::ProbeWithObstacles { name }) = (groups, &request) {
-            groups.record_probe(from, name);
+        request: BootstrapRequest,
+    ) -> BootstrapResponse {
+        match (request, groups) {
+            (
+                BootstrapRequest::Discover {
+                    name, abandoned, ..
+                },
+                _,
+            ) => self.discover(groups, &name, abandoned),
+            (BootstrapRequest::ProbeWithObstacles { name }, Some(groups)) => {
+                self.probe(groups, &name)
+            }
+            (
+                BootstrapRequest::Probe { name } | BootstrapRequest::ProbeWithObstacles { name },
+                _,
+            ) => self.discover(groups, &name, None),
+            (BootstrapRequest::Pledge { to, plan }, _)
+                if self
+                    .client
+                    .unreachable_members(&plan.members)
+                    .await
+                    .is_empty() =>
+            {
+                self.client
+                    .commit(None, |node| node.handle_pledge(to, plan))
+            }
+            (BootstrapRequest::Register(it), Some(groups)) => self.register(groups, it).await,
+            (BootstrapRequest::Identify, Some(groups)) => BootstrapResponse::Identity(groups.node),
+            _ => BootstrapResponse::TryAgain,
         }
-        let response = match request {
-            BootstrapRequest::Discover {
-                name, abandoned, ..
-            } => self.discover(groups, &name, abandoned),
-            BootstrapRequest::Probe { name } => self.discover(groups, &name, None),
-            BootstrapRequest::ProbeWithObstacles { name } => {
-                let response = self.discover(groups, &name, None);
-                match groups.map(|groups| self.health.report(groups)) {
-                    Some(report) => {
-                        let headroom = report.headroom;
-                        let (obstacles, transfers) =
-                            (report.obstacles.clone(), report.transfers.clone());
-                        BootstrapResponse::ProbedWithTransfers(
-                            Box::new(response),
-                            report,
-                            obstacles,
-                            transfers,
-                            headroom,
-                        )
-                    }
-                    None => response,
-                }
-            }
-            BootstrapRequest::Pledge { to, plan } => {
-                let unreachable = self.client.unreachable_members(&plan.members).await;
-                if unreachable.is_empty() {
-                    self.client.commit(|node| node.handle_pledge(to, plan))
-                } else {
-                    BootstrapResponse::TryAgain
-                }
-            }
-            BootstrapRequest::Register(registration) => match groups {
-                Some(groups) => self.register(groups, registration).await,
-                None => BootstrapResponse::TryAgain,
-            },
-            BootstrapRequest::Identify => match (groups, *self.client.start_flag.borrow()) {
-                (_, Some(point)) => BootstrapResponse::Restarting(point),
-                (Some(groups), None) => BootstrapResponse::Identity(groups.node),
-                (None, None) => BootstrapResponse::TryAgain,
-            },
-        };
-        Ok(encode(&response))
+    }
+
+    fn probe(&self, groups: &Groups, name: &str) -> BootstrapResponse {
+        let report = self.health.report(groups);
+        let response = BootstrapResponse::ProbedWithTransfers(
+            Box::new(self.discover(Some(groups), name, None)),
+            report.clone(),
+            report.obstacles,
+            report.transfers,
+            report.headroom,
+        );
+        if report.checkpoints.is_empty() || groups.map(ClusterMap::protocol) < SUCCESSORS {
+            return response;
+        }
+        BootstrapResponse::WithCheckpoints(Box::new(response), report.checkpoints)
     }
 
     fn discover(
@@ -113,7 +109,7 @@ impl BootstrapHandler {
         if !registration.versions.contains(version) {
             return BootstrapResponse::UnsupportedProtocol(version);
         }
-        if groups.awaits_upgrade() {
+        if groups.awaits_upgrade() || !record_left_behind(groups).await {
             return BootstrapResponse::TryAgain;
         }
         let addr = &registration.info.peer_addr;
@@ -121,15 +117,10 @@ impl BootstrapHandler {
         if !is_reachable.await {
             return BootstrapResponse::Unreachable;
         }
-        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        let Some(members_group) = groups.members_group.current_replica() else {
-            return BootstrapResponse::TryAgain;
-        };
-        let registered = members_group.propose(MapCommand::Register(registration), deadline);
-        match registered.await {
+        match (groups.propose_map_change(MapCommand::Register(registration))).await {
             Ok(MapReply::Registered(node)) => BootstrapResponse::Registered {
                 node,
-                plan: members_group.read_with(|map| map.bootstrap_plan().clone()),
+                plan: groups.map(|map| map.bootstrap_plan().clone()),
                 time: self.clock.now(),
             },
             Ok(MapReply::WrongPredecessor(owner)) => BootstrapResponse::WrongPredecessor(owner),

@@ -8,32 +8,7 @@
 //! An evicted node serves no clients. It votes, leads and keeps its data until no group needs it,
 //! and then exits.
 
-use futures_util::future::join_all;
-use tokio::time::Instant;
-
-use super::bootstrap_client::BootstrapClient;
-use crate::{
-    bootstrap::BootstrapResponse,
-    cluster_map::ClusterMap,
-    ids::NodeId,
-    limits::PEER_REQUEST_TIMEOUT,
-    node::{lifecycle::ExitReason, peer_request::PeerRequest},
-    peer::{MemberId, Peers},
-    transport::Address,
-};
-
-/// Returns why the node `me` called `name` is no member in `map`. Returns `None` if it is one, or if the
-/// map is older than its registration.
-pub(crate) fn find_eviction(map: &ClusterMap, me: NodeId, name: &str) -> Option<ExitReason> {
-    if map.last_node_id() < me || map.member(me).is_some() {
-        return None;
-    }
-    // Node ids only grow, so a higher id is a successor.
-    let successor = map.name_owner(name).filter(|owner| owner.node > me);
-    Some(successor.map_or(ExitReason::Removed, |owner| {
-        ExitReason::Superseded(owner.node)
-    }))
-}
+use crate::{bootstrap::BootstrapResponse, peer::MemberId};
 
 /// Whether a probe response says that `me` is no longer a member.
 pub(crate) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> bool {
@@ -42,36 +17,6 @@ pub(crate) fn suggests_eviction(me: MemberId, response: &BootstrapResponse) -> b
         BootstrapResponse::Member { cluster, name_owner: Some(owner), owner_removed, .. }
             if *cluster == me.cluster && (*owner > me.node || *owner_removed && *owner == me.node)
     )
-}
-
-/// Fetches the cluster maps of the nodes at `addresses`, and returns the newest that has not diverged from this node.
-pub(crate) async fn fetch_newest_map(
-    client: &BootstrapClient,
-    peers: &Peers,
-    addresses: impl IntoIterator<Item = String>,
-) -> Option<ClusterMap> {
-    let maps = fetch_maps(client, peers, addresses).await.into_iter();
-    maps.map(|(_, map)| map).max_by_key(ClusterMap::revision)
-}
-
-/// Fetches the cluster maps of the nodes at `addresses`. Leaves out those that have diverged from this node.
-pub(crate) async fn fetch_maps(
-    client: &BootstrapClient,
-    peers: &Peers,
-    addresses: impl IntoIterator<Item = String>,
-) -> Vec<(Address, ClusterMap)> {
-    let fetches = addresses.into_iter().map(async |addr| {
-        // A member that has restarted has another id than this node's map says.
-        let node = client.identify(addr).await?;
-        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        let response = peers.call_at(&node, PeerRequest::ClusterMap.to_request(), deadline);
-        let map = ClusterMap::decode(&response.await.ok()?).ok()?;
-        Some((node, map))
-    });
-    let maps = join_all(fetches).await.into_iter().flatten();
-    let own = peers.identity().history();
-    maps.filter(|(_, map)| !own.has_diverged_from(&map.history()))
-        .collect()
 }
 
 #[cfg(test)]
@@ -83,7 +28,8 @@ mod tests {
             tests::{initial_map, register},
         },
         group::StateMachine as _,
-        ids::ClusterId,
+        ids::{ClusterId, NodeId},
+        node::lifecycle::ExitReason,
         node_health::NodeHealth,
     };
 
@@ -94,7 +40,7 @@ mod tests {
         let mut map = initial_map();
         let _ = map.apply(&register(20, "b", 2));
         let _ = map.apply(&MapCommand::Remove { node: NodeId(3) });
-        let eviction = |node, name| find_eviction(&map, NodeId(node), name);
+        let eviction = |node, name| ExitReason::of_eviction(&map, NodeId(node), name);
         assert_eq!(eviction(1, "a"), None);
         assert_eq!(eviction(2, "b"), Some(ExitReason::Superseded(NodeId(4))));
         assert_eq!(eviction(3, "c"), Some(ExitReason::Removed));

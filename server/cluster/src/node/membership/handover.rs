@@ -1,6 +1,6 @@
 //! Leaves the cluster when the node stops: other voters take over its leaderships. Announces its return.
 
-use std::{collections::BTreeSet, future::ready, pin::pin, time::Duration};
+use std::{collections::BTreeSet, future::ready, pin::pin, sync::atomic::Ordering, time::Duration};
 
 use futures_util::{
     StreamExt as _,
@@ -8,14 +8,15 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use tokio::time::{Instant, sleep, timeout};
+use trandb_database::protocol::SUCCESSORS;
 
 use crate::{
-    cluster_map::{MapCommand, Member, MemberState},
+    cluster_map::{ClusterMap, MapCommand, MemberState, NodeInfo},
     group::{Group as _, ProposeError, RaftGroup, Role, StateMachine},
     ids::NodeId,
     limits::{HANDOVER_TIMEOUT, PEER_REQUEST_TIMEOUT, ROLL_CALL_TIMEOUT},
     node::{
-        peer_request::{self, PeerRequest},
+        messages::peer_request::{self, PeerRequest},
         replicas::groups::Groups,
     },
     peer::Peers,
@@ -37,6 +38,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Announces that this node leaves, and hands over its leaderships.
 pub(crate) async fn leave(groups: &Groups, peers: &Peers) {
+    if groups.is_frozen() {
+        return;
+    }
     let start = Instant::now();
     // The node leaves in any case.
     let _ = timeout(LEAVE_TIMEOUT, announce_leave(groups, peers)).await;
@@ -70,7 +74,7 @@ pub(crate) async fn announce_leave(groups: &Groups, peers: &Peers) {
 async fn try_leave(groups: &Groups, peers: &Peers) -> bool {
     let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
     let group = groups.members_group();
-    let leave = MapCommand::Leave { node: groups.node };
+    let (leave, request) = announcement(groups, None);
     let leader = match group.propose(leave, deadline).await {
         Err(ProposeError::NotLeader { leader: Some(it) }) => it,
         Err(ProposeError::NotLeader { .. } | ProposeError::LeadershipLost) => return false,
@@ -84,7 +88,7 @@ async fn try_leave(groups: &Groups, peers: &Peers) -> bool {
     };
     tokio::select! {
         biased;
-        left = peer_request::send(peers, &leader, &PeerRequest::Leave, deadline) => left == Some(true),
+        left = peer_request::send(peers, &leader, &request, deadline) => left == Some(true),
         () = replaced => false,
     }
 }
@@ -104,25 +108,45 @@ async fn majority_answers(groups: &Groups, peers: &Peers) -> bool {
     answers.next().await.is_some()
 }
 
-/// Writes to the cluster map that this node is up again. Returns whether that has happened.
-pub(crate) async fn announce_return(groups: &Groups, peers: &Peers) -> bool {
-    let (node, info) = (groups.node, groups.info.clone());
-    let Some(leader) = groups.members_group().other_leader() else {
-        return groups
-            .propose_map_change(MapCommand::Return { node, info })
-            .await
-            .is_ok();
-    };
-    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-    peer_request::send(peers, &leader, &PeerRequest::Return(info), deadline).await == Some(true)
+/// The announcement that this process is up at the addresses of `info`, or leaves: as a command, and for the leader.
+pub(super) fn announcement(groups: &Groups, info: Option<NodeInfo>) -> (MapCommand, PeerRequest) {
+    let (node, own) = (groups.node, groups.process.load(Ordering::Relaxed));
+    if groups.map(ClusterMap::protocol) < SUCCESSORS {
+        return match info {
+            Some(info) => (
+                MapCommand::Return {
+                    node,
+                    info: info.clone(),
+                },
+                PeerRequest::Return(info),
+            ),
+            None => (MapCommand::Leave { node }, PeerRequest::Leave),
+        };
+    }
+    // The map here may have lacked the last announcement of an earlier process, when this one chose its number.
+    let (last, has_left) = groups.map(|map| map.last_process(node));
+    let is_taken = own == 0 || (own, info.is_none()) < (last, has_left);
+    let process = if is_taken { last + 1 } else { own };
+    groups.process.store(process, Ordering::Relaxed);
+    let command = MapCommand::Announce(node, process, info.clone());
+    (command, PeerRequest::Announce(process, info))
 }
 
-/// Announces the return again if the map says that this running node has left. The network can deliver the leave of an
-/// earlier process after the return, and a recovery can begin from a map that has missed the return.
+/// Writes to the cluster map that this node is up again. Returns whether that has happened.
+pub(crate) async fn announce_return(groups: &Groups, peers: &Peers) -> bool {
+    let (command, request) = announcement(groups, Some(groups.info.clone()));
+    let Some(leader) = groups.members_group().other_leader() else {
+        return groups.propose_map_change(command).await.is_ok();
+    };
+    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
+    peer_request::send(peers, &leader, &request, deadline).await == Some(true)
+}
+
+/// Announces the return again if the map says that this running node has left. Before version 14 a leave names no
+/// process, and may arrive after the return.
 pub(crate) async fn renew_return(groups: &Groups, peers: &Peers) {
-    let has_left = |member: &Member| member.state == MemberState::Left;
     // A node that has gone on at another address is not this process.
-    if groups.map(|map| map.member(groups.node).is_some_and(has_left)) && !groups.is_moving() {
+    if groups.map(|map| map.last_process(groups.node).1) && !groups.is_moving() {
         announce_return(groups, peers).await;
     }
 }

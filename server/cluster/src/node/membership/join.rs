@@ -4,19 +4,19 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures_util::future::{join_all, try_join};
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_database::clock::Clock;
 
 use super::{
     bootstrap_client::{BootstrapClient, member_health},
     join_progress::{JoinProgress, Responses},
-    start_lock::StartLock,
     upgrade,
 };
 use crate::{
     bootstrap::{
-        BootstrapPlan, BootstrapRequest, BootstrapResponse, Commitment, IncarnationId, NextStep,
+        BootstrapPlan, BootstrapRequest, BootstrapResponse, Bootstrapper, Commitment,
+        IncarnationId, NextStep,
     },
     cluster_map::{ClusterMap, Registration},
     ids::NodeId,
@@ -25,6 +25,8 @@ use crate::{
         config::Config,
         lifecycle::{ExitReason, Lifecycle},
     },
+    peer::MemberId,
+    timeline::TimelineId,
 };
 
 /// Time between two rounds of requests.
@@ -38,8 +40,8 @@ pub(crate) struct Joiner {
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// The peer addresses in the cluster map of the data directory. They are asked beside the seeds.
     pub(crate) stored_peers: Vec<String>,
-    /// The cluster map of the data directory, with all changes in its log.
-    pub(crate) stored_map: Option<ClusterMap>,
+    /// The cluster map of the data directory, with all changes in its log; or the map with which this node has joined.
+    pub(crate) map: Option<ClusterMap>,
 }
 
 /// The place of a node in its cluster.
@@ -47,15 +49,13 @@ pub(crate) struct Joined {
     /// The plan that the cluster was created from.
     pub(crate) plan: BootstrapPlan,
     pub(crate) node: NodeId,
-    /// After a restart with data: the peer addresses of the nodes that have responded.
+    /// After a restart with data: the peer addresses of the members of any cluster that have responded.
     pub(crate) responders: Vec<String>,
-    /// After a restart with data: the lock to hold until the node answers its peers.
-    pub(crate) start_lock: Option<StartLock>,
 }
 
 impl Joiner {
     /// Runs until this node is a member. Returns `None` if the node stops before.
-    pub(crate) async fn run(&self) -> Option<Joined> {
+    pub(crate) async fn run(&mut self) -> Option<Joined> {
         let commitment = self.client.bootstrapper().commitment();
         if let Some(Commitment {
             plan,
@@ -63,10 +63,15 @@ impl Joiner {
             ..
         }) = commitment
         {
-            let joined = self.rejoin(plan, node).await;
-            return joined
-                .map_err(|reason| self.lifecycle.request_exit(reason))
-                .ok();
+            let responders = self.check_peers(&plan).await;
+            let responders = responders
+                .map_err(|it| self.lifecycle.request_exit(it))
+                .ok()?;
+            return Some(Joined {
+                plan,
+                node,
+                responders,
+            });
         }
         let mut progress = JoinProgress::new();
         while !self.lifecycle.is_stopping() {
@@ -86,7 +91,6 @@ impl Joiner {
                     plan,
                     node,
                     responders: Vec::new(),
-                    start_lock: None,
                 });
             }
             sleep(ROUND_INTERVAL).await;
@@ -94,64 +98,33 @@ impl Joiner {
         None
     }
 
-    /// Finds the peers of a member that has restarted with its data, and takes the start lock.
-    async fn rejoin(&self, plan: BootstrapPlan, node: NodeId) -> Result<Joined, ExitReason> {
-        let lock = StartLock::request(Arc::clone(&self.client));
-        let addresses = self.known_addresses();
-        loop {
-            // Both at once, so that a silent peer delays the start only once.
-            let acquired = async { Ok(lock.acquire(&addresses).await) };
-            let (responders, is_acquired) = try_join(self.check_peers(&plan), acquired).await?;
-            if is_acquired {
-                return Ok(Joined {
-                    plan,
-                    node,
-                    responders,
-                    start_lock: Some(lock),
-                });
-            }
-        }
-    }
-
-    /// Checks that a member which has restarted with its data may take part, and fetches the time. No
-    /// seed has to respond: all of them may be starting. Returns the addresses of the other nodes of its cluster that
-    /// have responded.
+    /// Checks the releases of the peers of a member that has restarted with its data, and fetches the time. No seed has
+    /// to respond: all of them may be starting. Returns one address of each other node that has responded.
     async fn check_peers(&self, plan: &BootstrapPlan) -> Result<Vec<String>, ExitReason> {
-        let stored_version = self.stored_map.as_ref().map(ClusterMap::protocol);
-        let (ours, version) = (plan.cluster, stored_version.unwrap_or(plan.config.protocol));
+        let version = (self.map.as_ref()).map_or(plan.config.protocol, ClusterMap::protocol);
         let (_, responses) = self.begin_round().await;
-        let mut own = BTreeSet::from([self.client.bootstrapper().incarnation()]);
-        let (mut responders, mut foreign) = (Vec::new(), Vec::new());
+        let mut seen = BTreeSet::from([(plan.cluster, self.client.bootstrapper().incarnation())]);
+        let mut responders = Vec::new();
         for (addr, response) in responses {
-            let Some(BootstrapResponse::Member {
+            if let Some(BootstrapResponse::Member {
                 incarnation,
                 cluster,
                 health,
                 ..
             }) = response
-            else {
-                continue;
-            };
-            if cluster != ours {
-                // The address of a former peer may have a new owner.
-                foreign.extend(self.config.seeds.contains(&addr).then_some(cluster));
-                continue;
-            }
-            upgrade::check_member(version, &health)?;
-            if own.insert(incarnation) {
-                responders.push(addr);
-                self.clock.advance_to(health.time);
+            {
+                if cluster == plan.cluster {
+                    upgrade::check_member(version, &health)?;
+                    self.clock.advance_to(health.time);
+                }
+                responders.extend(seen.insert((cluster, incarnation)).then_some(addr));
             }
         }
-        // A single stranger among the seeds must not keep the members from starting.
-        match foreign.get(own.len()) {
-            Some(&theirs) => Err(ExitReason::OtherCluster { ours, theirs }),
-            None => Ok(responders),
-        }
+        Ok(responders)
     }
 
     /// The seeds, and the peer addresses of the data directory.
-    pub(crate) fn known_addresses(&self) -> BTreeSet<String> {
+    fn known_addresses(&self) -> BTreeSet<String> {
         let all = self.config.seeds.iter().chain(&self.stored_peers);
         all.cloned().collect()
     }
@@ -184,7 +157,7 @@ impl Joiner {
         let fresh = self.new_incarnation();
         let next = self
             .client
-            .commit(|node| node.end_round(round, responses, fresh));
+            .commit(None, |node| node.end_round(round, responses, fresh));
         if let NextStep::Member { plan, .. } = &next {
             let responses = responses.values();
             let members =
@@ -222,7 +195,7 @@ impl Joiner {
                 _ => continue,
             };
             let fresh = self.new_incarnation();
-            let next = self.client.commit(|node| {
+            let next = self.client.commit(None, |node| {
                 node.handle_pledge_response(plan.cluster, incarnation, pledged, fresh)
             });
             if matches!(next, NextStep::Member { .. }) {
@@ -232,7 +205,7 @@ impl Joiner {
         NextStep::Discover
     }
 
-    async fn register(&self, mut addr: String, mut predecessor: NodeId) -> NextStep {
+    async fn register(&mut self, mut addr: String, mut predecessor: NodeId) -> NextStep {
         let incarnation = self.client.bootstrapper().incarnation();
         for _ in 0..REGISTER_ATTEMPTS_MAX {
             let request = BootstrapRequest::Register(Registration {
@@ -243,11 +216,20 @@ impl Joiner {
             });
             match self.client.send(&addr, &request).await {
                 Some(BootstrapResponse::Registered { node, plan, time }) => {
-                    let next = self
-                        .client
-                        .commit(|joining| joining.handle_registered(incarnation, node, plan));
+                    // The plan's addresses may be those of another side. So a member never runs without a map.
+                    let (identity, cluster) = (self.client.peers.identity(), plan.cluster);
+                    identity.assign(MemberId { cluster, node }, TimelineId::default());
+                    let fetched = self.client.fetch_map(addr).await;
+                    identity.assign(MemberId::default(), TimelineId::default());
+                    let Some((_, map)) = fetched else {
+                        return NextStep::Discover;
+                    };
+                    let step =
+                        |it: &mut Bootstrapper| it.handle_registered(incarnation, node, plan);
+                    let next = self.client.commit(Some(&map), step);
                     if matches!(next, NextStep::Member { .. }) {
                         self.clock.advance_to(time);
+                        self.map = Some(map);
                     }
                     return next;
                 }

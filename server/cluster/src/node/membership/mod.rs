@@ -1,7 +1,6 @@
 //! How a node joins its cluster, moves, upgrades and leaves, and the commands by which an operator changes the members.
 
 pub(super) mod admin;
-pub(super) mod admin_command;
 pub(super) mod bootstrap_client;
 pub(super) mod bootstrap_handler;
 pub(super) mod departures;
@@ -10,6 +9,4 @@ pub(super) mod handover;
 pub(super) mod join;
 pub(super) mod join_progress;
 pub(super) mod relocation;
-pub(super) mod restart;
-pub(super) mod start_lock;
 pub(super) mod upgrade;

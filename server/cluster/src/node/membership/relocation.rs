@@ -1,8 +1,7 @@
 //! Relocation: a member starts from its directory at another peer address.
 //!
 //! The node announces its address to its seeds and to all known nodes, until the cluster map has it. An
-//! announcement needs no majority, so all nodes may move at once. It is a [`PeerRequest::Return`], which
-//! every version of the protocol has.
+//! announcement needs no majority, so all nodes may move at once.
 //!
 //! # Copies
 //!
@@ -13,6 +12,7 @@
 //! | the original runs | A peer first calls the address that it knows, and refuses the announcement if the node answers there. The copy exits. Until then it calls only peers that have accepted it. |
 //! | the copy has taken over, and the original returns | The map has an address that the original's directory never had. The original exits. |
 //! | a whole cluster is copied | A node whose seeds have all changed never calls the [earlier addresses](AddressHistory::left_behind). |
+//! | a node joins such a copy | The map bars those nodes first, and the new node begins with that map. |
 //!
 //! A node cannot tell an unreachable original from one that has ended.
 
@@ -20,8 +20,9 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
+use trandb_database::protocol::SUCCESSORS;
 
-use super::bootstrap_client::BootstrapClient;
+use super::{bootstrap_client::BootstrapClient, handover::announcement};
 use crate::{
     cluster_map::{ClusterMap, MapCommand, NodeInfo},
     ids::NodeId,
@@ -30,7 +31,6 @@ use crate::{
         disk::{AddressHistory, NodeDisk},
         lifecycle::{ExitReason, Lifecycle},
         names::node_name,
-        peer_request::PeerRequest,
         replicas::groups::Groups,
     },
     peer::{AddressBook, Peers},
@@ -72,7 +72,11 @@ impl Relocation {
             if groups.map(|map| has_moved_on(map, groups.node, &self.history)) {
                 return Some(ExitReason::MovedOn);
             }
-            if groups.map(|map| self.history.listed(map, groups.node) == groups.info.peer_addr) {
+            let is_listed = |map: &ClusterMap| {
+                self.history.listed(map, groups.node) == groups.info.peer_addr
+                    && !map.barred_nodes().contains(&groups.node)
+            };
+            if groups.map(is_listed) {
                 accepted_by.clear();
                 book.permit_all();
             } else {
@@ -81,7 +85,6 @@ impl Relocation {
                 };
                 accepted_by.extend(accepting);
                 book.permit_only(accepted_by.clone());
-                self.write_to_map().await;
             }
             if !self.lifecycle.next_round(POLL_INTERVAL).await {
                 return None;
@@ -97,9 +100,10 @@ impl Relocation {
         let known = known.filter_map(|to| Some(book.locate(&to)?.addr));
         let mut addresses: BTreeSet<String> = known.chain(self.seeds.iter().cloned()).collect();
         addresses.remove(&info.peer_addr);
+        let (command, request) = announcement(&self.groups, Some(info.clone()));
         let calls = addresses.into_iter().map(async |addr| {
             let to = self.client.identify(addr).await?;
-            let request = PeerRequest::Return(info.clone()).to_request();
+            let request = request.to_request();
             let deadline = Instant::now() + PEER_REQUEST_TIMEOUT + MEMBERS_PROPOSE_TIMEOUT;
             Some((to.node, self.peers.call_at(&to, request, deadline).await))
         });
@@ -111,18 +115,29 @@ impl Relocation {
                 Err(_) => {}
             }
         }
+        // Another leader writes the announcement to the map. After an error the next round tries again.
+        let _ = self.groups.propose_map_change(command).await;
         Some(accepting)
     }
+}
 
-    /// Writes the address to the map if this node leads its group. Another leader does so for an announcement.
-    async fn write_to_map(&self) {
-        if self.groups.members_group().is_leader() {
-            let (node, info) = (self.groups.node, self.groups.info.clone());
-            let returned = MapCommand::Return { node, info };
-            // After an error the next round tries again.
-            let _ = self.groups.propose_map_change(returned).await;
-        }
+/// Lets the map bar the nodes that this node has left behind, if this node leads the members group. Returns `false` if a
+/// new node could still call them.
+pub(crate) async fn record_left_behind(groups: &Groups) -> bool {
+    let (barred, holders) = (groups.map(ClusterMap::barred_nodes), groups.other_holders());
+    let left = holders
+        .iter()
+        .filter(|to| groups.addresses.locate(to).is_none());
+    let left: BTreeSet<_> = left.map(|to| to.node).collect();
+    if left.is_subset(&barred) || !groups.members_group().is_leader() {
+        return true;
     }
+    if groups.map(ClusterMap::protocol) < SUCCESSORS {
+        tracing::warn!("no node can join until all members have new addresses, or are removed");
+        return false;
+    }
+    let command = MapCommand::LeaveBehind(&left - &barred);
+    groups.propose_map_change(command).await.is_ok()
 }
 
 /// Sets up the address book of a member that starts with the stored `map`, before it makes any call. Returns the
@@ -139,7 +154,8 @@ pub(crate) fn prepare(
         book.permit_only(BTreeSet::new());
     }
     book.leave_behind(history.left_behind.clone());
-    let others = map.addresses().filter(|to| to.node != me);
+    let barred = map.barred_nodes();
+    let others = (map.addresses()).filter(|to| to.node != me && !barred.contains(&to.node));
     let (left_behind, callable): (Vec<_>, Vec<_>) =
         others.partition(|to| history.left_behind.contains(&(to.node, to.addr.clone())));
     if !left_behind.is_empty() {

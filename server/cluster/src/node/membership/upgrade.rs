@@ -1,7 +1,7 @@
 //! Raises the cluster's [version of the protocol](trandb_database::protocol), and keeps this node away from nodes that
 //! share no version with it.
 //!
-//! A supported version rises once all members offer a later one. An operator's [recovery](crate::node::recovery) does
+//! A supported version rises once all members offer a later one. An operator's [recovery](crate::recovery) does
 //! not wait for that.
 //!
 //! An older version comes from a data directory. The node then serves nothing, and exits if it meets a member of an
@@ -17,7 +17,7 @@ use super::bootstrap_client::{BootstrapClient, member_health};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     ids::NodeId,
-    node::{lifecycle::ExitReason, recovery::has_removed_voter, replicas::groups::Groups},
+    node::{health::summaries::Holdings, lifecycle::ExitReason, replicas::groups::Groups},
     node_health::NodeHealth,
     peer::Peers,
 };
@@ -73,7 +73,7 @@ async fn check_members(
 ) -> Result<(), ExitReason> {
     let (others, request) = (groups.other_nodes(), client.discover_request());
     let responses = join_all(others.iter().map(|to| client.send(&to.addr, &request))).await;
-    let cluster = groups.map(|map| map.bootstrap_plan().cluster);
+    let cluster = groups.map(ClusterMap::cluster);
     let mut members = responses
         .iter()
         .filter_map(|response| member_health(cluster, response.as_ref()));
@@ -95,6 +95,15 @@ async fn follow_offers(groups: &Groups, peers: &Peers, offers: &BTreeMap<NodeId,
     {
         raise(groups, MapCommand::RaiseProtocol { to, members }).await;
     }
+}
+
+/// Whether any replica knows a voter that is no member, nor the predecessor of one.
+async fn has_removed_voter(groups: &Groups, peers: &Peers) -> bool {
+    let holdings = Holdings::collect(groups, peers).await;
+    let mut voters = (holdings.replicas()).flat_map(|(.., it)| it.voters.iter().flatten());
+    groups.map(|map| {
+        voters.any(|voter| map.member(voter.node).is_none() && !map.is_superseded(voter.node))
+    })
 }
 
 /// After an error the next round tries again.

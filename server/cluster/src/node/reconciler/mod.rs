@@ -6,7 +6,7 @@
 //! not last is repeated after a [growing pause](backoff).
 //!
 //! A leader whose disk hangs or is full hands over before anything else. A node gets a replica only after it
-//! has reserved the [room](super::replicas::incoming_shards) for it.
+//! has reserved the [room](super::memory::incoming_shards) for it.
 //!
 //! Tests: `next_step`; `integration-tests/simulation/tests`, with nodes that crash in between.
 
@@ -21,7 +21,7 @@ use trandb_database::task;
 use super::{
     health::{local_health::LocalHealth, peer_health::PeerHealth},
     lifecycle::Lifecycle,
-    peer_request::{self, PeerRequest},
+    messages::peer_request::{self, PeerRequest},
     replicas::groups::Groups,
 };
 use crate::{

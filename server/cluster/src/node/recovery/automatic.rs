@@ -1,19 +1,26 @@
-//! Recovery of shards without an operator.
+//! Recovery of shards without an operator, by a command of the cluster map.
+//!
+//! Only the map can then prove that the missing voters are dead: other nodes have taken their names. A shard also loses
+//! its quorum if most voters crash under a lazy `--fsync`, and abstain. It is then recovered in every mode, once all nodes
+//! answer: no missing replica can hold more.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{
-    quorum_loss::plan_automatic_recovery,
-    summaries::{collect_summaries, is_outdated, summaries_of_group},
-};
+use trandb_engine::ShardId;
+
+use super::undone_shards::is_undecided;
 use crate::{
     cluster_map::{ClusterMap, MapCommand, MapReply, SurvivorLog},
-    ids::GroupId,
+    group::ReplicaId,
+    ids::{GroupId, NodeId},
     node::{
-        Router, config::RecoveryMode, lifecycle::Lifecycle, names::group_list,
-        replicas::groups::Groups, resharding::is_undecided,
+        config::RecoveryMode, health::summaries::Holdings, lifecycle::Lifecycle, names::group_list,
+        replicas::groups::Groups, requests::router::Router,
     },
     peer::Peers,
+    recovery::quorum_loss::{
+        Summaries, find_unaccounted, has_lost_quorum, has_majority, most_complete,
+    },
 };
 
 /// Time between two checks for shards that lost their quorum.
@@ -32,57 +39,28 @@ impl AutomaticRecovery {
     pub(in crate::node) async fn run(self) {
         let may_abstain = self.groups.members_group().store().is_some();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            let may_recover = self.mode != RecoveryMode::Manual
-                || may_abstain
-                || self.groups.map(ClusterMap::has_inherited_child);
-            if may_recover && self.groups.members_group().is_leader() {
+            let may_recover = self.mode != RecoveryMode::Manual || may_abstain;
+            if may_recover && !self.groups.is_paused() && self.groups.members_group().is_leader() {
                 self.recover_shards().await;
             }
         }
     }
 
     async fn recover_shards(&self) {
-        let summaries = collect_summaries(&self.groups, &self.peers).await;
-        if is_outdated(&self.groups, &summaries) {
-            return;
-        }
-        let mut recovered = Vec::new();
-        for (shard, _) in self.groups.shards() {
-            let summaries = summaries_of_group(&summaries, GroupId::of_shard(shard));
-            let planned = self
-                .groups
-                .map(|map| plan_automatic_recovery(self.mode, map, shard, &summaries));
-            let Some((epoch, survivor)) = planned else {
+        let (groups, mut recovered) = (&self.groups, Vec::new());
+        let holdings = Holdings::collect(groups, &self.peers).await;
+        for (shard, _) in groups.shards() {
+            let summaries = holdings.of_group(GroupId::of_shard(shard));
+            let planned = groups.map(|map| plan(self.mode, map, shard, &summaries));
+            let Some((survivor, log)) = planned else {
                 continue;
             };
-            let is_partial = summaries.get(&survivor).is_some_and(|it| it.is_partial());
-            if is_partial && !is_undecided(&self.groups, &self.router, shard).await {
+            if summaries[&survivor].is_partial && !is_undecided(groups, &self.router, shard).await {
                 continue;
             }
-            if self
-                .groups
-                .map(|map| summaries[&survivor].has_undone_split(map, shard))
-                && self
-                    .groups
-                    .propose_map_change(MapCommand::Unsettle)
-                    .await
-                    .is_err()
-            {
-                continue;
-            }
-            let recover = self.groups.map(|map| {
-                let log = SurvivorLog {
-                    epoch: summaries[&survivor].epoch,
-                    last: summaries[&survivor].last.unwrap_or_default(),
-                    continued_in: epoch.max(map.earliest_recovery_epoch(shard)),
-                };
-                map.recovery_command(shard, survivor, log)
-            });
             // After an error the next round tries again.
-            if matches!(
-                self.groups.propose_map_change(recover).await,
-                Ok(MapReply::Recovered)
-            ) {
+            let recover = groups.propose_map_change(MapCommand::RecoverFrom(shard, survivor, log));
+            if matches!(recover.await, Ok(MapReply::Recovered)) {
                 recovered.push(GroupId::of_shard(shard));
             }
         }
@@ -92,5 +70,136 @@ impl AutomaticRecovery {
                 "a group has lost its majority: recovering it automatically"
             );
         }
+    }
+}
+
+/// Returns the survivor with which `mode` allows to recover a shard, and its log. No shard starts empty, and none gains or
+/// loses a split.
+fn plan(
+    mode: RecoveryMode,
+    map: &ClusterMap,
+    shard: ShardId,
+    summaries: &Summaries,
+) -> Option<(NodeId, SurvivorLog)> {
+    let placement = map.recoverable_placement(shard)?;
+    let (survivor, latest) = most_complete(summaries)?;
+    let is_led = summaries.iter().any(|(node, replica)| {
+        let is_credible = |leader| leader == *node || !summaries.contains_key(&leader);
+        replica.epoch >= placement.epoch && replica.leader.is_some_and(is_credible)
+    });
+    let is_usable = (map.shard_origin(shard)..=placement.epoch).contains(&latest.epoch);
+    if is_led || !is_usable || !has_lost_quorum(placement, summaries) {
+        return None;
+    }
+    let current = || summaries.values().filter(|it| it.epoch == latest.epoch);
+    // A leader that is left could end the abstentions.
+    let is_blocked_by_abstentions = has_majority(latest, summaries, |_| true)
+        && current().any(|replica| replica.abstains)
+        && !current().any(|replica| replica.is_leader);
+    // A voter that answers without a replica is not lost: it may have received one since.
+    let answers = |voter: &&ReplicaId| summaries.contains_key(&voter.node);
+    let are_voters_gone =
+        (latest.voters.iter()).any(|it| 2 * it.iter().filter(answers).count() <= it.len());
+    let is_splitting =
+        map.next_child().is_some() && map.layout().next_split().parent.shard == shard;
+    let is_allowed = match mode {
+        _ if is_blocked_by_abstentions && latest.epoch == placement.epoch => true,
+        _ if is_splitting || latest.proven_count > map.shard_count().get() => false,
+        _ if latest.epoch < placement.epoch => mode == RecoveryMode::Auto,
+        RecoveryMode::Manual => false,
+        RecoveryMode::AutoIfLeader => are_voters_gone && latest.is_leader,
+        RecoveryMode::Auto => are_voters_gone,
+    };
+    let log = SurvivorLog {
+        epoch: latest.epoch,
+        last: latest.last?,
+        continued_in: placement
+            .epoch
+            .next()
+            .max(map.earliest_recovery_epoch(shard)),
+    };
+    let unaccounted = find_unaccounted(map, summaries, &BTreeSet::new());
+    (is_allowed && unaccounted.is_none()).then_some((survivor, log))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU16;
+
+    use super::*;
+    use crate::{
+        cluster_map::tests::{initial_map, register},
+        group::StateMachine as _,
+        ids::Epoch,
+        recovery::{
+            ReplicaSummary,
+            quorum_loss::tests::{changed, empty, replica, summaries},
+        },
+    };
+
+    fn survivor(
+        mode: RecoveryMode,
+        map: &ClusterMap,
+        replicas: &[(u64, ReplicaSummary)],
+    ) -> Option<u64> {
+        plan(mode, map, ShardId(0), &summaries(replicas)).map(|(node, _)| node.0)
+    }
+
+    #[test]
+    fn recovery_needs_proof_and_permission() {
+        use RecoveryMode::{Auto, AutoIfLeader, Manual};
+        let recovers = |mode, map: &ClusterMap, left: &ReplicaSummary| {
+            survivor(mode, map, &[(1, left.clone()), (4, empty()), (5, empty())]) == Some(1)
+        };
+        let (follower, leader) = (replica(5), changed(replica(5), |it| it.is_leader = true));
+        let mut map = initial_map();
+        assert!(!recovers(Auto, &map, &leader), "2 and 3 may still run");
+        let founding = [(1, replica(5)), (2, empty()), (3, empty())];
+        assert_eq!(
+            survivor(Auto, &map, &founding),
+            None,
+            "2 and 3 may have their replicas by now"
+        );
+        let _ = map.apply(&register(20, "b", 2));
+        let _ = map.apply(&register(21, "c", 3));
+        assert!(recovers(Auto, &map, &follower) && recovers(AutoIfLeader, &map, &leader));
+        assert!(!recovers(AutoIfLeader, &map, &follower) && !recovers(Manual, &map, &leader));
+        assert!(!recovers(Auto, &map, &empty()), "no data");
+        let led = changed(replica(5), |it| it.leader = Some(NodeId(2)));
+        assert!(!recovers(Auto, &map, &led), "it still hears a leader");
+        let split = changed(replica(5), |it| it.proven_count = 3);
+        assert!(!recovers(Auto, &map, &split), "the map lacks its split");
+
+        let mut splitting = map.clone();
+        let _ = splitting.apply(&MapCommand::Reshard(NonZeroU16::new(4).unwrap()));
+        assert!(
+            !recovers(Auto, &splitting, &leader),
+            "it may lack a decision"
+        );
+
+        let (shard, epoch, survivor) = (ShardId(0), Epoch(2), NodeId(4));
+        let _ = map.apply(&MapCommand::Recover {
+            shard,
+            epoch,
+            survivor,
+        });
+        let _ = map.apply(&register(22, "b", 4));
+        let left = [(1, leader), (5, empty()), (6, empty())];
+        let falls_back = |mode| self::survivor(mode, &map, &left).is_some();
+        assert!(falls_back(Auto) && !falls_back(AutoIfLeader));
+    }
+
+    #[test]
+    fn abstaining_majority_recovers_once_all_answer() {
+        let plan = |replicas: &[&ReplicaSummary]| {
+            let replicas: Vec<_> = (1..).zip(replicas.iter().copied().cloned()).collect();
+            survivor(RecoveryMode::Manual, &initial_map(), &replicas)
+        };
+        let (voter, crashed) = (&replica(9), &changed(replica(5), |it| it.abstains = true));
+        let leader = &changed(replica(9), |it| it.is_leader = true);
+        assert_eq!(plan(&[crashed, voter, crashed]), Some(2));
+        assert_eq!(plan(&[crashed, voter]), None, "3 may hold more");
+        assert_eq!(plan(&[crashed, voter, voter]), None, "they can elect");
+        assert_eq!(plan(&[crashed, leader, crashed]), None, "they catch up");
     }
 }

@@ -1,20 +1,18 @@
-//! Restarts the groups whose survivor is this node, and moves its empty slots to the current epochs.
+//! Restarts the groups whose survivor is this node, and moves the slots without a usable replica to the current
+//! epochs.
 //!
 //! The other outdated replicas stay until they are [succeeded](crate::node::replicas::creation) or
-//! [retired](crate::node::replicas::retirement).
+//! [retired](crate::node::supervision::retirement).
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
 use trandb_database::task::run_blocking;
 use trandb_engine::ShardId;
 
-use super::summaries::proven_count;
 use crate::{
-    cluster_map::ClusterMap,
-    group::{ChangeError, Group as _, RaftGroup, ReplicaId, Restart, StateMachine},
+    cluster_map::Placement,
+    group::{ChangeError, Group as _, RaftGroup, ReplicaId, StateMachine},
     ids::{Epoch, GroupId, NodeId},
-    limits::PEER_REQUEST_TIMEOUT,
     node::{
         disk::NodeDisk,
         lifecycle::Lifecycle,
@@ -34,42 +32,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two attempts to store a map.
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Restarts the members group with this node as its only voter, unless the group has an
-/// active leader or is in the new epoch already. Returns whether this node is the survivor.
-///
-/// The [`EpochFollower`] does the work, since the caller may be dropped halfway.
-pub(in crate::node) async fn begin_members_epoch(groups: &Groups, restart: Restart) -> bool {
-    let epoch = restart.epoch;
-    if !may_begin(groups, epoch) {
-        return false;
-    }
-    groups.requested_restart.send_replace(Some(restart));
-    let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-    while groups.members_group().epoch() < epoch && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-    }
-    groups.map(|map| {
-        (
-            map.members_placement().epoch,
-            map.members_placement().survivor,
-        )
-    }) == (epoch, groups.node)
-}
-
-/// The fetched map, if it has a recovery that this node's replica of the members group lacks.
-///
-/// Clients may have been served under that map, so the next recovery of the members group continues from it. Otherwise
-/// that recovery continues from the replica.
-pub(super) fn unreplicated_recovery(groups: &Groups) -> Option<ClusterMap> {
-    let replicated = groups.members_group().read_with(ClusterMap::cluster_epoch);
-    groups.map(|map| (map.cluster_epoch() > replicated).then(|| map.clone()))
-}
-
-fn may_begin(groups: &Groups, epoch: Epoch) -> bool {
-    let known = groups.map(|map| map.members_placement().epoch);
-    !groups.has_members_leader() && epoch > known.max(groups.members_group().epoch())
-}
-
 /// Follows the epochs of the cluster map, until the node stops.
 pub(in crate::node) struct EpochFollower {
     pub(in crate::node) groups: Arc<Groups>,
@@ -83,9 +45,7 @@ impl EpochFollower {
         let mut known = Vec::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             self.groups.follow_map();
-            if let Some(restart) = self.groups.requested_restart.send_replace(None) {
-                self.restart_members_group(restart).await;
-            }
+            self.restart_members_group().await;
             let pending = pending_epochs(&self.groups);
             self.log_recoveries(pending.iter().filter(|it| !known.contains(*it)));
             for &(shard, epoch, survivor) in &pending {
@@ -96,8 +56,8 @@ impl EpochFollower {
                     if self.store_epoch(shard, epoch).await {
                         self.restart_shard(shard, slot, epoch).await;
                     }
-                } else if !has_data(slot) {
-                    self.advance_empty_slot(shard, slot, epoch).await;
+                } else if !self.must_keep(shard, slot) {
+                    self.advance_slot(shard, slot, epoch).await;
                 }
             }
             known = pending;
@@ -127,31 +87,36 @@ impl EpochFollower {
         }
     }
 
-    async fn restart_members_group(&self, restart: Restart) {
-        let groups = &self.groups;
-        let fence = groups.members_group.fence().await;
-        let old = groups.members_group();
-        if !may_begin(groups, restart.epoch) {
+    /// Restarts the members group from the first map of a successor, if that map names this node as the survivor.
+    async fn restart_members_group(&self) {
+        let (groups, old) = (&self.groups, self.groups.members_group());
+        let is_due = |it: &Placement| it.survivor == groups.node && it.epoch > old.epoch();
+        let Some(map) = groups.map(|map| is_due(map.members_placement()).then(|| map.clone()))
+        else {
             return;
-        }
+        };
+        let (fence, epoch) = (
+            groups.members_group.fence().await,
+            map.members_placement().epoch,
+        );
         tracing::error!(
             groups = %GroupId::MEMBERS,
             "a group has lost its majority: restarting it from this node's replica"
         );
         let (factory, addr) = (&self.factory, &groups.info.peer_addr);
-        // An earlier release could not read the record.
-        let newer = unreplicated_recovery(groups).filter(|_| restart.protocol.is_some());
-        let new = factory.restart_as_sole_voter(&old, restart, addr, newer, &factory.plan);
-        install(&fence, restart.epoch, new.await);
+        let new = factory.restart_as_sole_voter(&old, epoch, addr, Some(map), &factory.plan);
+        install(&fence, epoch, new.await);
     }
 
-    /// Stores the map, unless the directory has one with this `epoch` of `shard`. After a crash, the node must still tell
-    /// returning nodes of that epoch. Returns `false` if the disk refuses.
+    /// Stores the map, unless the directory has one with this `epoch` of `shard`. After a crash, the node must still know
+    /// that epoch. Returns `false` if the disk refuses.
     async fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> bool {
         let Some(disk) = self.disk.clone() else {
             return true;
         };
-        if self.groups.stored_epoch(shard) >= epoch || disk.fetched_epoch(shard) >= Some(epoch) {
+        if self.groups.stored_epoch(GroupId::of_shard(shard)) >= epoch
+            || disk.fetched_epoch(shard) >= Some(epoch)
+        {
             return true;
         }
         let map = self.groups.map(Clone::clone);
@@ -166,30 +131,27 @@ impl EpochFollower {
     /// Restarts a shard with this node as its only voter.
     async fn restart_shard(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
         let fence = slot.fence().await;
-        let origin = self.groups.map(|map| map.shard_origin(shard));
-        let is_undone = |old: &RaftGroup<Replica>| {
-            let proven_count = proven_count(&self.groups, shard, old);
-            self.groups
-                .map(|map| map.has_undone(shard, old.epoch(), proven_count))
-        };
+        let (groups, factory) = (&self.groups, &self.factory);
+        let (origin, share) = groups.map(|map| {
+            let share = map
+                .layout()
+                .share(shard)
+                .filter(|_| map.has_emptied_shard());
+            (map.shard_origin(shard), share)
+        });
         let new = match slot.replica() {
-            Some(old) if old.has_log() && old.epoch() >= origin && !is_undone(&old) => {
-                let (factory, addr) = (&self.factory, &self.groups.info.peer_addr);
-                factory
-                    .restart_as_sole_voter(
-                        &old,
-                        Restart::in_epoch(epoch),
-                        addr,
-                        None,
-                        &factory.plan.config,
-                    )
-                    .await
+            Some(old) if old.has_log() && old.epoch() >= origin => {
+                // A replica from before a split will sweep the keys of its child, and may have their last copy.
+                let lacks = |share| !old.read_with(|it| it.shard().has_reached(share));
+                if share.is_some_and(lacks) && !groups.checkpoints.request(&old) {
+                    return;
+                }
+                let (addr, config) = (&groups.info.peer_addr, &factory.plan.config);
+                (factory.restart_as_sole_voter(&old, epoch, addr, None, config)).await
             }
+            Some(old) if !groups.checkpoints.request(&old) => return,
             old => {
                 if let Some(old) = old {
-                    if !self.groups.keep_checkpoint(&old).await {
-                        return;
-                    }
                     delete_replica(&old).await;
                 }
                 self.start_empty_shard(shard, epoch).await
@@ -211,10 +173,19 @@ impl EpochFollower {
         Ok(new)
     }
 
-    /// Moves a slot without data to the epoch in which another node has restarted its shard.
-    async fn advance_empty_slot(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
+    /// Whether a further recovery could use the slot's replica, or the replica of a lost child waits for its checkpoint.
+    fn must_keep(&self, shard: ShardId, slot: &ReplicaSlot<Replica>) -> bool {
+        let (groups, old) = (&self.groups, slot.replica().filter(RaftGroup::has_log));
+        old.is_some_and(|old| {
+            let is_lost = old.epoch() < groups.map(|map| map.shard_origin(shard));
+            !is_lost || groups.is_paused() || !groups.checkpoints.request(&old)
+        })
+    }
+
+    /// Empties a slot, and moves it to the `epoch` of the map.
+    async fn advance_slot(&self, shard: ShardId, slot: &ReplicaSlot<Replica>, epoch: Epoch) {
         let fence = slot.fence().await;
-        if slot.epoch() >= epoch || has_data(slot) {
+        if slot.epoch() >= epoch || self.must_keep(shard, slot) {
             return;
         }
         let old = slot.replica();
@@ -251,9 +222,9 @@ type PendingEpoch = (ShardId, Epoch, NodeId);
 fn pending_epochs(groups: &Groups) -> Vec<PendingEpoch> {
     groups.map(|map| {
         let shards = groups.shards().filter_map(|(shard, slot)| {
-            let placement = map.placement(shard)?;
-            let is_behind = slot.epoch() < placement.epoch;
-            is_behind.then_some((shard, placement.epoch, placement.survivor))
+            let survivor = map.placement(shard).map_or(NodeId::NONE, |it| it.survivor);
+            let epoch = map.shard_epoch(shard);
+            (slot.epoch() < epoch).then_some((shard, epoch, survivor))
         });
         shards.collect()
     })

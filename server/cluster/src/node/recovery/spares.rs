@@ -2,57 +2,42 @@
 
 use trandb_engine::ShardId;
 
-use super::summaries::{collect_summaries, summaries_of_group};
 use crate::{
     ids::GroupId,
-    node::{health::local_health::LocalHealth, replicas::groups::Groups},
+    node::{
+        health::{local_health::LocalHealth, summaries::Holdings},
+        replicas::groups::Groups,
+    },
     peer::Peers,
 };
 
 /// The copies with which a recovered shard outlasts its survivor.
 const COPIES_MIN: usize = 2;
 
-/// Whether this node may delete a spare from which a further recovery could restore keys of `shards`.
+/// Whether this node may delete a spare from which a further recovery could restore `shard`.
 ///
-/// A spare stays until these shards have a second copy, or a new replica needs its memory. A
+/// A spare stays until the shard has a second copy, or a new replica needs its memory. A
 /// [disowned](Groups::is_disowned) node keeps its spares for good.
 pub(in crate::node) async fn may_delete_spare(
     groups: &Groups,
     peers: &Peers,
     health: &LocalHealth,
-    shards: impl IntoIterator<Item = ShardId>,
+    shard: ShardId,
 ) -> bool {
-    !groups.is_disowned()
-        && (!health.incoming.declined().is_empty()
-            || find_sole_copy(groups, peers, shards).await.is_none())
-}
-
-/// Returns one of `shards` that should have a second copy, and has none at the nodes that answer.
-pub(in crate::node) async fn find_sole_copy(
-    groups: &Groups,
-    peers: &Peers,
-    shards: impl IntoIterator<Item = ShardId>,
-) -> Option<ShardId> {
-    let summaries = collect_summaries(groups, peers).await;
-    let is_copied = |shard| {
-        let Some(placement) = groups.map(|map| map.placement(shard).cloned()) else {
-            return false;
-        };
-        let replicas = summaries_of_group(&summaries, GroupId::of_shard(shard));
+    let replicas = (Holdings::collect(groups, peers).await).of_group(GroupId::of_shard(shard));
+    let is_copied = groups.map(|map| {
+        let epoch = map.shard_epoch(shard);
         let copies = replicas
             .values()
-            .filter(|it| it.epoch >= placement.epoch && it.last.is_some());
+            .filter(|it| it.epoch >= epoch && it.last.is_some());
         // An evicted node must be able to exit, so it waits only for the copies that can be made now.
         let awaited = if groups.is_evicted() {
-            placement
-                .voters
-                .iter()
-                .filter(|it| replicas.contains_key(it))
-                .count()
+            let voters = map.voter_addresses(shard).into_iter();
+            voters.filter(|it| replicas.contains_key(&it.node)).count()
         } else {
-            groups.map(|map| map.members().len().min(map.replicas().get().into()))
+            map.members().len().min(map.replicas().get().into())
         };
         copies.count() >= awaited.min(COPIES_MIN)
-    };
-    shards.into_iter().find(|shard| !is_copied(*shard))
+    });
+    !groups.is_disowned() && (is_copied || !health.incoming.declined().is_empty())
 }

@@ -4,13 +4,10 @@
 //! If the slot holds a replica of an earlier epoch, the last chunk of the snapshot does. A separate task does the work,
 //! because the handler of the message may be dropped halfway, and a slot must not keep a replica that has stopped.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::timeout,
-};
+use tokio::sync::{mpsc, oneshot};
 use trandb_engine::ShardId;
 
 use super::{
@@ -29,9 +26,6 @@ use crate::{
     node::lifecycle::Lifecycle,
     transport::{Refusal, Request},
 };
-
-/// The time for which a message waits for a checkpoint. Its sender then tries again.
-const CHECKPOINT_WAIT: Duration = Duration::from_millis(50);
 
 /// A message that waits for the creation of its replica.
 pub(crate) struct CreationRequest {
@@ -95,19 +89,17 @@ pub(crate) async fn deliver<S: StateMachine>(
     loop {
         match slot.look_up(epoch, created)? {
             Lookup::Found(replica) => return replica.handle(from, request).await,
-            // A shard learns its epoch from the stored map, and the members group from its leader.
-            _ if let Some(here) = group.shard().map(|shard| groups.stored_epoch(shard))
+            _ if let here = groups.stored_epoch(group)
                 && epoch > here =>
             {
                 return Err(Refusal::WrongEpoch { here });
             }
             Lookup::New if has_another_leader(slot, from) => return Err(Refusal::Busy),
             Lookup::New => create(Source::Empty).await?,
+            Lookup::SuccessorOf(outdated) if !groups.may_discard(&outdated) => {
+                return Err(Refusal::Busy);
+            }
             Lookup::SuccessorOf(outdated) => {
-                let kept = timeout(CHECKPOINT_WAIT, groups.keep_checkpoint(&outdated));
-                if Box::pin(kept).await != Ok(true) {
-                    return Err(Refusal::Busy);
-                }
                 match Box::pin(outdated.handle_for_successor(&request)).await? {
                     Succession::Pending(response) => return Ok(response),
                     Succession::Ready(response) => {

@@ -12,7 +12,7 @@ use crate::{
         SnapshotPermits, StateLifecycle, StateMachine,
     },
     ids::{Epoch, GroupId, NodeId},
-    node::health::memory::LocalMemory,
+    node::memory::LocalMemory,
     peer::Peers,
 };
 
@@ -115,13 +115,14 @@ impl ReplicaFactory {
     pub(crate) async fn restart_as_sole_voter<S: StateMachine>(
         &self,
         old: &RaftGroup<S>,
-        restart: Restart,
+        epoch: Epoch,
         addr: &str,
         newer: Option<S>,
         lifecycle: &impl StateLifecycle<S>,
     ) -> Result<RaftGroup<S>, ChangeError> {
         old.shutdown().await;
         let (addr, peers) = (addr.to_owned(), Arc::clone(&self.peers));
+        let restart = Restart::in_epoch(epoch);
         old.restart_as_sole_voter(restart, addr, newer, lifecycle, peers, &self.settings)
             .await
     }

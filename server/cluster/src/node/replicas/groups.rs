@@ -1,38 +1,29 @@
 //! The replicas of a member: one of the members group, and those of its shards.
 
-use std::{
-    sync::{
-        Arc, Mutex, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc, PoisonError, RwLock,
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
-use tokio::{sync::watch, time::Instant};
-use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion};
+use tokio::time::Instant;
+use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::ShardId;
 
 use super::{
-    checkpoints::{Checkpoints, LogEnd},
+    checkpoints::{Checkpoints, stored_end},
     known_layout::KnownLayout,
     replica::Replica,
     slot::ReplicaSlot,
 };
 use crate::{
-    cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo},
-    group::{Group as _, ProposeError, RaftGroup, Restart, StateMachine},
-    ids::{Epoch, NodeId},
+    cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo, Side},
+    group::{Group as _, ProposeError, RaftGroup, StateMachine},
+    ids::{Epoch, GroupId, NodeId},
     limits::{MEMBERS_PROPOSE_TIMEOUT, SHARDS_MAX},
-    node::{
-        config::Config, lifecycle::ExitReason, membership::eviction::find_eviction,
-        names::node_name, recovery::Quarantine,
-    },
-    peer::{AddressBook, Identity, Listing, Peers},
+    node::{config::Config, lifecycle::ExitReason, names::node_name},
+    peer::{AddressBook, Listing, MemberId, Peers},
     transport::Address,
 };
-
-/// The time after its last probe for which a member counts as running.
-const PROBE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The replicas of a member.
 pub(crate) struct Groups {
@@ -42,20 +33,15 @@ pub(crate) struct Groups {
     pub(crate) info: NodeInfo,
     /// The addresses of the other nodes. They follow the newest map.
     pub(crate) addresses: Arc<AddressBook>,
-    /// Its history follows the newest map too.
-    identity: Identity,
     pub(crate) members_group: ReplicaSlot<ClusterMap>,
-    /// The restart of the members group that this node is asked for.
-    pub(crate) requested_restart: watch::Sender<Option<Restart>>,
     pub(crate) layout: Arc<KnownLayout>,
-    pub(crate) quarantine: Arc<Quarantine>,
-    checkpoints: Checkpoints,
+    pub(crate) checkpoints: Checkpoints,
     /// A slot for each shard that the cluster may come to have.
     shards: Box<[ReplicaSlot<Replica>]>,
     /// The number of slots in use: those of the map's groups, and those that the disk had.
     slot_count: AtomicUsize,
-    /// A map fetched from another node, newer than that of the members group's replica here. An
-    /// evicted node needs it, since it receives no more changes.
+    /// A map fetched from another node, newer than that of the members group's replica here. An evicted node needs it,
+    /// since it receives no more changes. So do a new node, and the nodes of a new successor.
     newer_map: RwLock<Option<ClusterMap>>,
     /// Whether the newest map has evicted this node.
     evicted: AtomicBool,
@@ -63,8 +49,14 @@ pub(crate) struct Groups {
     oldest_version: ProtocolVersion,
     /// Whether the newest map has a version of the protocol that this release only replays.
     awaits_upgrade: AtomicBool,
-    /// The last probe of a member that is newer than the map: its id, its name, and the time.
-    unknown_prober: Mutex<Option<(NodeId, String, Instant)>>,
+    /// Whether the newest map [is settling](ClusterMap::is_settling).
+    is_settling: AtomicBool,
+    /// Whether this node has left its cluster for a [recovery](crate::recovery).
+    pub(crate) is_frozen: AtomicBool,
+    /// Set from a restart until the node has seen a majority of the members. Fewer may be the old nodes of a recovery.
+    pub(crate) awaits_majority: AtomicBool,
+    /// The number with which this process announces itself; 0 until its first announcement.
+    pub(crate) process: AtomicU64,
 }
 
 impl Groups {
@@ -76,7 +68,7 @@ impl Groups {
         members_group: RaftGroup<ClusterMap>,
         mut shards: Vec<ReplicaSlot<Replica>>,
         layout: Arc<KnownLayout>,
-        quarantine: Arc<Quarantine>,
+        newer_map: Option<ClusterMap>,
     ) -> Self {
         let slot_count = AtomicUsize::new(shards.len());
         shards.resize_with(SHARDS_MAX.into(), ReplicaSlot::empty);
@@ -85,21 +77,27 @@ impl Groups {
             info: config.info.clone(),
             oldest_version: config.versions().oldest,
             addresses: Arc::clone(peers.addresses()),
-            identity: peers.identity().clone(),
-            requested_restart: watch::Sender::default(),
             layout,
-            quarantine,
             checkpoints: Checkpoints::default(),
             slot_count,
             members_group: ReplicaSlot::with(members_group),
             shards: shards.into(),
-            newer_map: RwLock::new(None),
+            newer_map: RwLock::new(newer_map),
             evicted: AtomicBool::new(false),
             awaits_upgrade: AtomicBool::new(false),
-            unknown_prober: Mutex::default(),
+            is_settling: AtomicBool::new(false),
+            is_frozen: AtomicBool::new(false),
+            awaits_majority: AtomicBool::new(false),
+            process: AtomicU64::new(0),
         };
         groups.follow_map();
         groups
+    }
+
+    /// The ids of this node and of its cluster.
+    pub(crate) fn me(&self) -> MemberId {
+        let (cluster, node) = (self.map(ClusterMap::cluster), self.node);
+        MemberId { cluster, node }
     }
 
     pub(crate) fn members_group(&self) -> RaftGroup<ClusterMap> {
@@ -143,36 +141,20 @@ impl Groups {
         self.slots().iter().filter_map(ReplicaSlot::replica)
     }
 
-    /// Keeps a [checkpoint](super::checkpoints) of a replica that a recovery has outdated, unless the survivor is known to
-    /// have had all its writes. Returns whether the replica may be discarded.
-    #[must_use]
-    pub(crate) async fn keep_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) -> bool {
-        let Some((store, end)) = outdated.store().zip(LogEnd::of(outdated)) else {
-            return true;
-        };
-        let all = || self.replicas().filter_map(|it| LogEnd::of(&it)).collect();
-        self.map(|map| end.is_continued(map))
-            || self.checkpoints.keep(store.journal(), end, all).await
-    }
-
-    /// Whether `outdated` stays only because its checkpoint has failed.
-    pub(crate) fn lacks_checkpoint<S: StateMachine>(&self, outdated: &RaftGroup<S>) -> bool {
-        LogEnd::of(outdated).is_some_and(|end| self.checkpoints.has_failed_for(end))
+    /// Whether the survivor of its shard has had all writes of an `outdated` replica, or a
+    /// [checkpoint](super::checkpoints) has them. Otherwise requests a checkpoint.
+    pub(crate) fn may_discard<S: StateMachine>(&self, outdated: &RaftGroup<S>) -> bool {
+        let is_continued =
+            |(shard, epoch, last)| self.map(|map| map.has_continued(shard, epoch, last));
+        stored_end(outdated).is_none_or(is_continued) || self.checkpoints.request(outdated)
     }
 
     /// A shard whose copy this node cannot store, with the cause.
     pub(crate) fn failed_copy(&self) -> Option<(ShardId, String)> {
-        let is_outdated = |shard| {
-            self.slot(shard)
-                .is_some_and(ReplicaSlot::has_outdated_state)
-        };
-        let checkpoint = self.checkpoints.failure();
-        checkpoint
-            .filter(|(shard, _)| is_outdated(*shard))
-            .or_else(|| {
-                self.shards()
-                    .find_map(|(shard, slot)| Some((shard, slot.replica()?.receive_failure()?)))
-            })
+        self.checkpoints.failure().or_else(|| {
+            self.shards()
+                .find_map(|(shard, slot)| Some((shard, slot.replica()?.receive_failure()?)))
+        })
     }
 
     /// Reads the newest cluster map that this node has.
@@ -188,29 +170,31 @@ impl Groups {
         })
     }
 
-    /// The epoch of `shard` in this node's replica of the members group.
+    /// The latest epoch of `group` in which this node takes a replica from others.
     ///
-    /// The node takes no replica of a later epoch from others. After a restart that replica would lie beside the map
-    /// and the children from before its recovery, and a further recovery would mix them.
-    pub(crate) fn stored_epoch(&self, shard: ShardId) -> Epoch {
-        self.members_group().read_with(|map| map.shard_epoch(shard))
+    /// The replica of the members group must have the epoch of a shard. Otherwise the new replica would lie beside an
+    /// earlier map after a restart. The epoch of the members group is that of the node's side.
+    pub(crate) fn stored_epoch(&self, group: GroupId) -> Epoch {
+        match group.shard() {
+            Some(shard) => self.members_group().read_with(|map| map.shard_epoch(shard)),
+            None => self.members_group.map_epoch(),
+        }
     }
 
-    /// Keeps `map` beside the members group's replica, unless a newer one is kept already.
+    /// Keeps a `map` of this node's side beside the members group's replica, unless a newer one is kept already.
     pub(crate) fn adopt_map(&self, map: ClusterMap) {
-        // The sender may have diverged since its handshake.
-        if self.identity.history().has_diverged_from(&map.history()) {
-            return;
+        if self.map(|own| own.side_of(&map)) == Side::Own {
+            self.keep_map(map);
         }
-        {
-            let mut newer = self
-                .newer_map
-                .write()
-                .unwrap_or_else(PoisonError::into_inner);
-            if newer.as_ref().map(ClusterMap::revision) < Some(map.revision()) {
-                *newer = Some(map);
-            }
+    }
+
+    /// Like [`adopt_map`](Self::adopt_map), also for the map of a successor.
+    pub(crate) fn keep_map(&self, map: ClusterMap) {
+        let mut newer = (self.newer_map.write()).unwrap_or_else(PoisonError::into_inner);
+        if newer.as_ref().map(ClusterMap::revision) < Some(map.revision()) {
+            *newer = Some(map);
         }
+        drop(newer);
         self.follow_map();
     }
 
@@ -220,27 +204,23 @@ impl Groups {
     /// A recovery takes effect at this node here: the replicas and the splits of earlier epochs cease to count.
     pub(crate) fn follow_map(&self) {
         self.map(|map| {
-            self.quarantine.follow(self.node, map);
+            self.is_settling.store(map.is_settling(), Ordering::Relaxed);
             self.awaits_upgrade
                 .store(map.protocol() < self.oldest_version, Ordering::Relaxed);
             let listed = map.addresses().map(|Address { node, addr }| {
                 let name = node_name(map, node);
                 (node, Listing { name, addr })
             });
-            self.addresses.set_listed(listed.collect());
-            self.identity.advance_history(map.history());
+            self.addresses
+                .set_listed(listed.collect(), map.barred_nodes());
             self.members_group
                 .set_map_epoch(map.members_placement().epoch);
-            for (shard, slot) in map.placed_shards().zip(&self.shards) {
-                if let Some(placement) = map.placement(shard) {
-                    slot.set_map_epoch(placement.epoch);
-                }
-            }
-            self.slot_count
-                .fetch_max(map.placed_shards().len(), Ordering::Release);
-            for (shard, slot) in self.shards().skip(map.placed_shards().len()) {
+            let placed = map.placed_shards().len();
+            let count = placed.max(self.slot_count.load(Ordering::Acquire));
+            for (shard, slot) in (0..).map(ShardId).zip(&self.shards[..count]) {
                 slot.set_map_epoch(map.shard_epoch(shard));
             }
+            self.slot_count.fetch_max(placed, Ordering::Release);
             self.layout.follow(map);
         });
         let eviction = self.eviction();
@@ -264,18 +244,24 @@ impl Groups {
         self.awaits_upgrade.load(Ordering::Relaxed)
     }
 
-    /// The cluster's `epoch`, if the other nodes understand it. Otherwise the first epoch.
-    pub(crate) fn epoch_to_name(&self, epoch: Epoch) -> Epoch {
-        if epoch == Epoch::FIRST || self.map(ClusterMap::protocol) >= CLUSTER_EPOCHS {
-            epoch
-        } else {
-            Epoch::FIRST
-        }
+    /// Whether this node has left its cluster for a recovery.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.is_frozen.load(Ordering::SeqCst)
+    }
+
+    /// Whether this node serves no request of any shard.
+    pub(crate) fn is_paused(&self) -> bool {
+        let waits = [
+            &self.awaits_upgrade,
+            &self.is_settling,
+            &self.awaits_majority,
+        ];
+        self.is_frozen() || waits.iter().any(|it| it.load(Ordering::Relaxed))
     }
 
     /// Why this node is no member in the newest map.
     pub(crate) fn eviction(&self) -> Option<ExitReason> {
-        self.map(|map| find_eviction(map, self.node, &self.info.name))
+        self.map(|map| ExitReason::of_eviction(map, self.node, &self.info.name))
     }
 
     /// Whether another node has taken this node's name, or it was removed.
@@ -295,7 +281,7 @@ impl Groups {
         command: MapCommand,
     ) -> Result<MapReply, ProposeError> {
         let deadline = Instant::now() + MEMBERS_PROPOSE_TIMEOUT;
-        let members_group = self.members_group.current_replica();
+        let members_group = (self.members_group.current_replica()).filter(|_| !self.is_frozen());
         let members_group = members_group.ok_or(ProposeError::NotLeader { leader: None })?;
         members_group.propose(command, deadline).await
     }
@@ -312,27 +298,6 @@ impl Groups {
             let placement = map.placement(shard);
             placement.is_some_and(|placement| placement.voters.contains(&self.node))
         })
-    }
-
-    /// Records that the member `from` has probed this node.
-    pub(crate) fn record_probe(&self, from: NodeId, name: &str) {
-        if from > self.map(ClusterMap::last_node_id) {
-            let mut prober = self
-                .unknown_prober
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            *prober = Some((from, name.to_owned(), Instant::now()));
-        }
-    }
-
-    /// The name of a running member that has joined after this node's map.
-    pub(crate) fn missed_member(&self) -> Option<String> {
-        let (node, name, at) = self
-            .unknown_prober
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()?;
-        (node > self.map(ClusterMap::last_node_id) && at.elapsed() < PROBE_LIFETIME).then_some(name)
     }
 
     /// The addresses of all other members and departing nodes.

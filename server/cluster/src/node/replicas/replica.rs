@@ -13,7 +13,7 @@ use crate::{
     cluster_map::ClusterConfig,
     group::{Group as _, RaftGroup, Restart, StateLifecycle, StateMachine},
     ids::{Epoch, NodeId},
-    node::health::memory::LocalMemory,
+    node::memory::LocalMemory,
 };
 
 /// A replica of up to this fraction of the memory limit stays until its copy is complete, even beyond the limit,

@@ -108,13 +108,6 @@ impl<S: StateMachine> ReplicaSlot<S> {
         (content.epoch, content.latest_created) <= (epoch, None) && self.map_epoch() <= epoch
     }
 
-    /// Whether the slot holds or remembers a replica or an epoch that is outdated.
-    pub(crate) fn has_outdated_state(&self) -> bool {
-        let content = self.content();
-        let is_used = (content.epoch, content.latest_created) > (Epoch::FIRST, None);
-        is_used && content.epoch < self.map_epoch()
-    }
-
     /// The replica, even if it is outdated.
     pub(crate) fn replica(&self) -> Option<RaftGroup<S>> {
         self.content().replica.clone()
@@ -229,16 +222,6 @@ impl<S: StateMachine> Fence<'_, S> {
     /// Puts `replica` into the slot, and moves the slot to `epoch`.
     pub(crate) fn replace(&self, epoch: Epoch, replica: Option<RaftGroup<S>>) {
         self.slot.set(epoch, replica);
-    }
-
-    /// Makes the slot unused again. Its group must have ended for good.
-    pub(crate) fn reset(&self) {
-        let content = self.slot.content.write();
-        *content.unwrap_or_else(PoisonError::into_inner) = Content {
-            epoch: Epoch::FIRST,
-            latest_created: None,
-            replica: None,
-        };
     }
 }
 

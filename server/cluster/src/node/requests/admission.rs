@@ -14,16 +14,13 @@ use trandb_database::{
 use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
-use super::request_error::{RequestError, RouteError};
 use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine as _},
     ids::NodeId,
     limits::FORWARD_WINDOW_FROM_BYTES,
     node::{
-        health::{
-            headroom::Headroom,
-            memory::{LocalMemory, PeerMemory},
-        },
+        memory::{LocalMemory, PeerMemory, headroom::Headroom},
+        messages::request_error::{RequestError, RouteError},
         replicas::replica::Replica,
     },
     node_health::MemoryUsage,

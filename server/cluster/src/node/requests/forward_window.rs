@@ -11,11 +11,14 @@ use trandb_database::shared_by_key::SharedByKey;
 use trandb_engine::ShardId;
 use trandb_trace::{Instrument as _, Stage};
 
-use super::{
-    request_error::{RequestError, RouteError},
-    shard_response::RouteResult,
+use crate::{
+    ids::NodeId,
+    limits::FORWARD_WINDOW_BYTES,
+    node::messages::{
+        request_error::{RequestError, RouteError},
+        shard_response::RouteResult,
+    },
 };
-use crate::{ids::NodeId, limits::FORWARD_WINDOW_BYTES};
 
 /// A window for each leader and shard, so that a leader or shard that hangs blocks no other.
 #[derive(Default)]

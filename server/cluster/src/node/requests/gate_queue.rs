@@ -13,11 +13,11 @@ use trandb_common::Key;
 use trandb_engine::{Decisions, GateRequest, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
-use super::{
+use crate::limits::GATE_QUEUE_MAX;
+use crate::node::messages::{
     request_error::{RequestError, RouteError},
     shard_response::RouteResult,
 };
-use crate::limits::GATE_QUEUE_MAX;
 
 /// The queue of the gatekeeper.
 pub(crate) struct GateQueue(mpsc::Sender<Arrival>);

@@ -20,11 +20,10 @@ use trandb_engine::{Gate, Proposal, ShardId, Verdict};
 use super::{
     gate_queue::{Arrival, Sender},
     local_replicas::LocalReplicas,
-    shard_response::ShardResponse,
 };
 use crate::{
     group::{Group as _, RaftGroup},
-    node::{lifecycle::Phase, replicas::replica::Replica},
+    node::{lifecycle::Phase, messages::shard_response::ShardResponse, replicas::replica::Replica},
 };
 
 /// The time between two looks at a gate at which requests are waiting, if no lock is released.

@@ -9,21 +9,20 @@ use trandb_engine::ShardId;
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
-    forward_window::ForwardWindows,
-    local_replicas::LocalReplicas,
-    read_index::confirmed_claim,
-    request_error::{RequestError, RouteError},
-    shard_request::ShardRequest,
-    shard_response::{RouteResult, ShardResponse},
+    forward_window::ForwardWindows, local_replicas::LocalReplicas, read_index::confirmed_claim,
 };
 use crate::{
-    cluster_map::ClusterMap,
     codec::decode,
     ids::Epoch,
     limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
     node::{
         lifecycle::Lifecycle,
-        peer_request::{ForwardedRequest, LeadershipClaim, PeerRequest, TracedResult},
+        messages::{
+            peer_request::{ForwardedRequest, LeadershipClaim, PeerRequest, TracedResult},
+            request_error::{RequestError, RouteError},
+            shard_request::ShardRequest,
+            shard_response::{RouteResult, ShardResponse},
+        },
         replicas::groups::Groups,
     },
     peer::Peers,
@@ -63,7 +62,7 @@ impl LeaderClient {
                 .await;
             if matches!(result, Err(RouteError::NotLeader(_)))
                 && !self.follows_leader(shard)
-                && !self.groups.awaits_upgrade()
+                && !self.groups.is_paused()
             {
                 result = self
                     .send_to_likely_leader(shard, operation, deadline, attempts)
@@ -142,8 +141,7 @@ impl LeaderClient {
         let is_last_responder = slot.last_responder().as_ref() == Some(&to);
         if answered && !is_last_responder {
             slot.set_last_responder(Some(to));
-        } else if !answered && is_last_responder && !self.groups.map(ClusterMap::is_settling) {
-            // While the map settles, the true leader refuses clients too. The desired voters may all be dead.
+        } else if !answered && is_last_responder {
             slot.set_last_responder(None);
         }
         result
@@ -214,7 +212,7 @@ impl LeaderClient {
         } else {
             PeerRequest::Shard(request)
         };
-        let request = request.to_request_in(self.groups.epoch_to_name(epoch));
+        let request = request.to_request_in(epoch);
         if request.body.len() > PEER_BODY_BYTES_MAX {
             let bytes = request.body.len() as u64;
             return Err(RouteError::Failed(RequestError::TooLarge { bytes }));

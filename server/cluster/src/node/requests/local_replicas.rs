@@ -14,19 +14,19 @@ use super::{
     gate_queue::GateQueue,
     long_counts,
     read_index::{self, Confirmation, ReadIndexSender},
-    request_error::{RequestError, RouteError},
-    shard_request::ShardRequest,
-    shard_response::{RouteResult, ShardResponse},
     time_jumps,
 };
 use crate::{
-    cluster_map::ClusterMap,
     group::{Group as _, RaftGroup, ReadError},
-    ids::Epoch,
     limits::READ_ATTEMPT_TIMEOUT,
     node::{
         health::local_health::LocalHealth,
         lifecycle::Lifecycle,
+        messages::{
+            request_error::{RequestError, RouteError},
+            shard_request::ShardRequest,
+            shard_response::{RouteResult, ShardResponse},
+        },
         replicas::{groups::Groups, replica::Replica, steady_clock::may_need_time},
     },
 };
@@ -62,13 +62,6 @@ impl LocalReplicas {
         deadline: Instant,
     ) -> RouteResult {
         let group = self.led_replica(shard)?;
-        // The map settles by asking each shard for its unresolved attempts.
-        if group.epoch() != Epoch::FIRST
-            && !matches!(operation, ShardRequest::Unresolved { .. })
-            && self.groups.map(ClusterMap::is_settling)
-        {
-            return Err(RouteError::NotLeader(None));
-        }
         let response = match operation {
             ShardRequest::Execute(command) => match Decisions::in_command(command) {
                 Some(decisions) => {
@@ -140,7 +133,7 @@ impl LocalReplicas {
         let group = self
             .groups
             .replica(shard)
-            .filter(|_| !self.groups.awaits_upgrade())
+            .filter(|_| !self.groups.is_paused())
             .ok_or(RouteError::NotLeader(None))?;
         if let Some(leader) = group.other_leader() {
             return Err(RouteError::NotLeader(Some(leader)));
@@ -232,7 +225,7 @@ impl LocalReplicas {
         command: &Command,
         deadline: Instant,
     ) -> RouteResult {
-        if self.groups.awaits_upgrade() {
+        if self.groups.is_paused() {
             return Err(RouteError::NotLeader(None));
         }
         if self.lifecycle.is_stopping() || self.health.is_stalled() {

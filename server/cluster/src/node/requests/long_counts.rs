@@ -4,11 +4,14 @@ use tokio::task::yield_now;
 use trandb_common::KeyRange;
 use trandb_engine::{AttemptId, Limit, ListQuery, QueryReply, Shard, ViewReply};
 
-use super::{
-    request_error::RouteError,
-    shard_response::{RouteResult, ShardResponse},
+use crate::{
+    group::RaftGroup,
+    node::messages::{
+        request_error::RouteError,
+        shard_response::{RouteResult, ShardResponse},
+    },
+    node::replicas::replica::Replica,
 };
-use crate::{group::RaftGroup, node::replicas::replica::Replica};
 
 /// Counts the keys of a shard that has leftovers of a split. Like a count of several shards, it is not of one moment.
 pub(super) async fn count_beside_leftovers(

@@ -38,7 +38,7 @@ use crate::{
     limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
     node::{
         lifecycle::{Lifecycle, Phase},
-        peer_request::{self, LeadershipClaim, PeerRequest},
+        messages::peer_request::{self, LeadershipClaim, PeerRequest},
         replicas::groups::Groups,
     },
     peer::Peers,

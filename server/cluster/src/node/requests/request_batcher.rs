@@ -18,15 +18,15 @@ use trandb_common::Key;
 use trandb_database::task;
 use trandb_engine::{Batch, Command, Limit, Reply, Shard, ShardId};
 
-use super::{
-    leader_client::LeaderClient,
-    request_error::RequestError,
-    shard_request::{ShardRequest, is_append, returns_values},
-    shard_response::ShardResponse,
-};
+use super::leader_client::LeaderClient;
 use crate::{
     group::StateMachine as _,
     limits::{BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
+    node::messages::{
+        request_error::RequestError,
+        shard_request::{ShardRequest, is_append, returns_values},
+        shard_response::ShardResponse,
+    },
 };
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;

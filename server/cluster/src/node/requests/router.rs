@@ -17,12 +17,12 @@ use trandb_trace::{Instrument as _, Stage};
 use super::{
     leader_client::LeaderClient,
     request_batcher::{self, RequestBatcher},
-    request_error::RequestError,
-    shard_request::ShardRequest,
-    shard_response::ShardResponse,
 };
 use crate::{
     group::{Group as _, RaftGroup},
+    node::messages::{
+        request_error::RequestError, shard_request::ShardRequest, shard_response::ShardResponse,
+    },
     node::replicas::{groups::Groups, replica::Replica},
 };
 

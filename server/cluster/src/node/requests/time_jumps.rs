@@ -7,9 +7,9 @@
 use trandb_database::clock::Clock;
 use trandb_engine::{LogTime, Query, ReadReply, SessionQuery};
 
-use super::{shard_request::ShardRequest, shard_response::ShardResponse};
 use crate::{
     group::{Group as _, RaftGroup},
+    node::messages::{shard_request::ShardRequest, shard_response::ShardResponse},
     node::replicas::replica::Replica,
 };
 

@@ -2,7 +2,7 @@
 //!
 //! Three loops run on every node, and each acts only on the replicas that it finds here:
 //!
-//! - `founding` starts the empty group of the next child. It also deletes the `lost_children` of a recovery.
+//! - `founding` starts the empty group of the next child.
 //! - `split_run` copies the moving keys of the next parent once the `preconditions` hold, and decides the split. It
 //!   reports what it waits for.
 //! - `upkeep` tells the map and the shards of decided splits, and deletes the leftovers of parents.
@@ -12,13 +12,9 @@
 //! Tests: `nodes/resharding.rs` of `cluster-tests`; the simulated clusters of `integration-tests`, with a crash after each step.
 
 mod founding;
-mod lost_children;
-mod parents;
 mod preconditions;
 mod split_run;
 mod upkeep;
-
-pub(super) use parents::is_undecided;
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,8 +25,9 @@ use trandb_engine::{Command, Reply, SplitCommand};
 use super::{
     health::standstill::Standstill,
     membership::admin::Admin,
+    messages::shard_response::ShardResponse,
     replicas::{factory::ReplicaFactory, groups::Groups, replica::Replica},
-    requests::{router::Router, shard_response::ShardResponse},
+    requests::router::Router,
 };
 use crate::group::RaftGroup;
 

@@ -28,9 +28,6 @@ impl Resharder {
         layout: Layout,
         parent: &RaftGroup<Replica>,
     ) -> Result<bool, SplitObstacle> {
-        if let Some(shard) = self.sole_copy().await {
-            return Err(SplitObstacle::SoleCopy(shard));
-        }
         let previous = layout
             .previous()
             .map(|previous| previous.next_split().parent.shard);

@@ -10,7 +10,7 @@ use trandb_engine::{AttemptId, Command, Forget, Reply, Split, SplitCommand, Spli
 use super::{COMMAND_TIMEOUT, POLL_INTERVAL, Resharder, give_way};
 use crate::{
     group::{Group as _, RaftGroup},
-    node::{replicas::replica::Replica, requests::request_error::RequestError},
+    node::{messages::request_error::RequestError, replicas::replica::Replica},
     node_health::SplitObstacle,
 };
 

@@ -8,7 +8,7 @@ use crate::{
     cluster_map::ClusterMap,
     group::{Group as _, RaftGroup},
     ids::Epoch,
-    node::{membership::admin_command::AdminCommand, replicas::replica::Replica},
+    node::{messages::admin_command::AdminCommand, replicas::replica::Replica},
 };
 
 impl Resharder {
@@ -16,7 +16,7 @@ impl Resharder {
         let mut has_more = false;
         while std::mem::take(&mut has_more) || self.next_round(POLL_INTERVAL).await {
             let (epoch, layout) = self.groups.layout.with_epoch();
-            let Some(previous) = layout.previous() else {
+            let Some(previous) = layout.previous().filter(|_| !self.groups.is_paused()) else {
                 continue;
             };
             self.record(epoch, layout, previous.next_split().parent.shard)
@@ -34,13 +34,8 @@ impl Resharder {
         let is_responsible =
             || self.router.is_leader_of(parent) || self.groups.members_group().is_leader();
         if self.groups.map(ClusterMap::shard_count) < layout.count() && is_responsible() {
-            let command = match layout.partitioning() {
-                patterns if self.groups.epoch_to_name(epoch) != Epoch::FIRST => {
-                    AdminCommand::RecordShardsIn(epoch, layout.count(), patterns.clone())
-                }
-                patterns if patterns.is_empty() => AdminCommand::RecordShards(layout.count()),
-                patterns => AdminCommand::RecordPartitionedShards(layout.count(), patterns.clone()),
-            };
+            let patterns = layout.partitioning().clone();
+            let command = AdminCommand::RecordShardsIn(epoch, layout.count(), patterns);
             // After an error the next round tries again. The shards must not wait long for their upkeep.
             let _ = self
                 .admin
@@ -80,7 +75,7 @@ impl Resharder {
             }
             let confirm = SplitCommand::Confirm(share).partitioned(layout.partitioning());
             self.propose(group, confirm, deadline).await;
-        } else if has_leftovers && !self.groups.map(ClusterMap::is_settling) {
+        } else if has_leftovers {
             let sweep = SplitCommand::Sweep {
                 now: self.admin.local_shards.clock.now(),
             };

@@ -95,13 +95,6 @@ impl GroupStore {
         self.append(&Record::<()>::Slot(*slot));
     }
 
-    /// Records that the slot is unused again. Its replica is deleted.
-    pub fn reset(&self) {
-        let mut slot = self.slot();
-        *slot = SlotState::UNUSED;
-        self.append(&Record::<()>::Slot(*slot));
-    }
-
     /// Records that the replica continues as the sole voter of a new epoch, from its own state or the one in `chunk`.
     pub(crate) fn recover_replica(
         &self,

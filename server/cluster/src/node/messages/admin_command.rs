@@ -22,8 +22,11 @@ pub(crate) enum AdminCommand {
     /// newest.
     RemoveMember(String),
     /// Transfers the leadership of a shard, or of the members group if `shard` is `None`.
-    TransferLeadership { shard: Option<ShardId>, to: NodeId },
-    /// Restarts a shard in `epoch` from the replica of `survivor` alone.
+    TransferLeadership {
+        shard: Option<ShardId>,
+        to: NodeId,
+    },
+    /// A step of an earlier release's recovery, which is refused. So are the last four variants.
     RecoverShard {
         shard: ShardId,
         epoch: Epoch,
@@ -44,14 +47,9 @@ pub(crate) enum AdminCommand {
     /// Like [`RecordPartitionedShards`](Self::RecordPartitionedShards), for splits that were seen in this epoch of the
     /// cluster. The earlier commands stand for the first epoch.
     RecordShardsIn(Epoch, NonZeroU16, Partitioning),
-    /// Raises the protocol for a recovery, whatever the members offer. Each member must be among these nodes, which
-    /// speak the version or are dead.
     RaiseProtocol(ProtocolVersion, BTreeSet<NodeId>),
-    /// Marks a member as dead, which an operator has named in a recovery. Needs version 13.
     DeclareDead(NodeId),
-    /// Lets a map of version 13 settle again.
     Unsettle,
-    /// Records a recovery that has restarted no group. Needs version 13.
     RaiseEpoch,
 }
 

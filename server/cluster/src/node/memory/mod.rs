@@ -1,5 +1,8 @@
 //! Memory of this node and of its peers.
 
+pub(super) mod headroom;
+pub(super) mod incoming_shards;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -10,14 +13,14 @@ use std::{
 
 use trandb_database::{ceiling::Ceiling, memory::MemoryBudget};
 
-use super::headroom::Headrooms;
+use self::headroom::Headrooms;
 use crate::{ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
 #[derive(Debug)]
 pub(crate) struct LocalMemory {
     pub(crate) budget: Arc<MemoryBudget>,
-    /// Bytes [reserved](crate::node::replicas::incoming_shards) for shards that move here.
+    /// Bytes [reserved](crate::node::memory::incoming_shards) for shards that move here.
     reserved: AtomicU64,
 }
 

@@ -10,13 +10,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use trandb_database::task::sleep_coalesced;
 
-use super::groups::Groups;
 use crate::{
     ids::GroupId,
     node::{
+        health::summaries::Holdings,
         lifecycle::{ExitReason, Lifecycle},
         names::group_list,
-        recovery::is_led_elsewhere,
+        replicas::groups::Groups,
     },
     peer::Peers,
 };
@@ -49,7 +49,8 @@ impl ReplicaWatchdog {
                 tracing::error!(groups = group_list(new), error, "a replica has failed");
             }
             for group in &old {
-                if is_led_elsewhere(&self.groups, &self.peers, *group).await {
+                let leader = (Holdings::collect(&self.groups, &self.peers).await).leader(*group);
+                if leader.is_some_and(|(node, _)| node != self.groups.node) {
                     let reason = ExitReason::ReplicaFailed(*group);
                     self.lifecycle.request_exit(reason);
                     return;

@@ -1,8 +1,8 @@
 //! Prober: asks every other member and every departing node for its health, once a second.
 //!
-//! The results feed the [failure detector](super::failure_detector) and the [health of the
-//! peers](super::peer_health). The responses also carry the cluster's time, which keeps every
-//! [clock](trandb_database::clock) from falling behind, the [free memory](super::memory) of the responder, and the
+//! The results feed the [failure detector](crate::node::health::failure_detector) and the [health of the
+//! peers](crate::node::health::peer_health). The responses also carry the cluster's time, which keeps every
+//! [clock](trandb_database::clock) from falling behind, the [free memory](crate::node::memory) of the responder, and the
 //! owner of this node's name, which tells of an [eviction](crate::node::membership::eviction).
 
 use std::{
@@ -18,44 +18,40 @@ use futures_util::future::join_all;
 use tokio::{sync::watch, time::Instant};
 use trandb_database::{clock::Clock, protocol::ProtocolVersion};
 
-use super::{
-    failure_detector::FailureDetector,
-    lag_detector::{LagDetector, progress_of_voters},
-    liveness,
-    local_health::LocalHealth,
-    memory::PeerMemory,
-    peer_health::PeerHealth,
-};
+use super::retirement;
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::ClusterMap,
     group::Group as _,
     ids::NodeId,
     node::{
+        health::{
+            failure_detector::FailureDetector,
+            lag_detector::{LagDetector, progress_of_voters},
+            liveness,
+            local_health::LocalHealth,
+            peer_health::PeerHealth,
+        },
         lifecycle::Lifecycle,
         membership::{
             bootstrap_client::{BootstrapClient, member_health},
             departures,
-            eviction::{fetch_maps, fetch_newest_map, suggests_eviction},
+            eviction::suggests_eviction,
             handover, upgrade,
         },
-        recovery::{accept_map, accept_recovery, tell_recovery},
-        replicas::{groups::Groups, retirement},
+        memory::PeerMemory,
+        replicas::groups::Groups,
     },
     node_health::{DiskCondition, HealthReport, NodeHealth},
-    peer::{MemberId, Peers},
+    peer::Peers,
     transport::Address,
 };
 
 /// Time between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time between two looks for a recovery at the seeds.
-const SEEDS_INTERVAL: Duration = Duration::from_secs(2);
-
 /// Probes all other nodes until this one stops, or is evicted and no longer needed.
 pub(crate) struct Prober {
-    pub(crate) me: MemberId,
     /// The peer addresses that this node was started with.
     pub(crate) seeds: Vec<String>,
     pub(crate) groups: Arc<Groups>,
@@ -94,32 +90,7 @@ impl Probe {
 }
 
 impl Prober {
-    pub(crate) async fn run(self) {
-        tokio::select! {
-            biased;
-            () = self.watch_seeds() => {}
-            () = self.probe_members() => {}
-        }
-    }
-
-    /// Compares recoveries with the seeds that the map lacks: the survivor may have moved, or one side may have removed
-    /// the other. It has its own rounds, because a silent seed would delay the probes.
-    fn watch_seeds(&self) -> impl Future<Output = ()> + use<> {
-        let (groups, peers) = (Arc::clone(&self.groups), Arc::clone(&self.peers));
-        let (client, lifecycle) = (Arc::clone(&self.client), Arc::clone(&self.lifecycle));
-        let seeds = self.seeds.clone();
-        async move {
-            while lifecycle.next_round(SEEDS_INTERVAL).await {
-                let outside = seeds_outside_map(&seeds, &groups);
-                for (seed, map) in fetch_maps(&client, &peers, outside).await {
-                    tell_recovery(&groups, &peers, &seed, &map).await;
-                    accept_recovery(&groups, &lifecycle, map);
-                }
-            }
-        }
-    }
-
-    async fn probe_members(mut self) {
+    pub(crate) async fn run(mut self) {
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
             let stored = self.local_health.memory.stored();
             let probes = self.probe(self.groups.other_nodes()).await;
@@ -144,48 +115,24 @@ impl Prober {
     async fn probe(&self, targets: Vec<Address>) -> Vec<Probe> {
         let name = self.groups.info.name.clone();
         let request = BootstrapRequest::ProbeWithObstacles { name };
+        let (me, (epoch, _)) = (self.groups.me(), self.groups.map(ClusterMap::revision));
         let probes = targets.into_iter().map(async |to| {
-            let (to, response) = match self.groups.addresses.locate(&to) {
-                Some(to) => {
-                    let response = self.client.send(&to.addr, &request).await;
-                    // A node in quarantine counts as silent.
-                    let is_kept_out =
-                        response.is_some() && self.groups.quarantine.holds(&self.peers, &to).await;
-                    (to, response.filter(|_| !is_kept_out))
-                }
-                None => (to, None),
+            let located = self.groups.addresses.locate(&to);
+            let response = match &located {
+                Some(to) => self.client.send(&to.addr, &request).await,
+                None => None,
             };
-            let (response, report) = match response {
-                Some(BootstrapResponse::ProbedWithObstacles(response, report, obstacles)) => (
-                    Some(*response),
-                    Some(HealthReport {
-                        obstacles,
-                        ..report
-                    }),
-                ),
-                Some(BootstrapResponse::ProbedWithTransfers(
-                    response,
-                    report,
-                    obstacles,
-                    transfers,
-                    headroom,
-                )) => (
-                    Some(*response),
-                    Some(HealthReport {
-                        obstacles,
-                        transfers,
-                        headroom,
-                        ..report
-                    }),
-                ),
-                response => (response, None),
-            };
-            let health = member_health(self.me.cluster, response.as_ref());
+            // The recoveries of earlier releases have kept the cluster's id. A node of another side counts as silent.
+            let is_own_side = |it: &HealthReport| it.map_revision.0 == epoch;
+            let (response, report) = (response.map(BootstrapResponse::split_report))
+                .filter(|(_, report)| report.as_ref().is_none_or(is_own_side))
+                .unzip();
+            let health = member_health(me.cluster, response.as_ref());
             Probe {
-                to,
+                to: located.unwrap_or(to),
                 health,
-                report: report.filter(|_| health.is_some()),
-                suggests_eviction: response.is_some_and(|it| suggests_eviction(self.me, &it)),
+                report: report.flatten().filter(|_| health.is_some()),
+                suggests_eviction: response.is_some_and(|it| suggests_eviction(me, &it)),
             }
         });
         join_all(probes).await
@@ -195,7 +142,7 @@ impl Prober {
         let offers = probes
             .iter()
             .filter_map(|probe| Some((probe.to.node, probe.own_health()?.offered_version)))
-            .chain([(self.me.node, self.offered_version)])
+            .chain([(self.groups.node, self.offered_version)])
             .collect();
         let updated = upgrade::update_version(&self.groups, (&self.peers, &self.client), &offers);
         if let Err(reason) = updated.await {
@@ -226,20 +173,14 @@ impl Prober {
         let revision = self.groups.map(ClusterMap::revision);
         let cannot_store = self.local_health.disk() != DiskCondition::Healthy;
         let is_cut_off = !has_leader || cannot_store || self.groups.is_evicted();
-        let has_news = |probe: &Probe| match &probe.report {
-            // A leader of an earlier epoch may still be active.
-            Some(report) => {
-                report.map_revision > revision
-                    && (is_cut_off || probe.suggests_eviction || report.map_revision.0 > revision.0)
-            }
-            None => probe.health.is_some() && (is_cut_off || probe.suggests_eviction),
+        let has_news = |probe: &Probe| {
+            let is_newer = |report: &HealthReport| report.map_revision > revision;
+            (is_cut_off || probe.suggests_eviction) && probe.report.as_ref().is_some_and(is_newer)
         };
         let informants = probes.into_iter().filter(has_news);
-        let informants: Vec<_> = informants.map(|probe| probe.to.addr).collect();
-        if let Some(map) = fetch_newest_map(&self.client, &self.peers, informants).await
-            && let Err(reason) = accept_map(&self.groups, map)
-        {
-            self.lifecycle.request_exit(reason);
+        let fetches = informants.map(|probe| self.client.fetch_map(probe.to.addr));
+        for (_, map) in join_all(fetches).await.into_iter().flatten() {
+            self.groups.adopt_map(map);
         }
     }
 
@@ -299,9 +240,6 @@ impl Prober {
         self.peer_health
             .send_modify(|health| health.record_round(now, &probed, suspects, reports));
         let health = self.peer_health.borrow();
-        let quarantine = &self.groups.quarantine;
-        self.groups
-            .map(|map| quarantine.record_reports(self.me.node, map, &health.reports));
         for (shard, slot) in self.groups.shards() {
             let leader = health.leader(shard).map(|leader| leader.node);
             if let Some(probe) = answered().find(|probe| Some(probe.to.node) == leader) {

@@ -4,8 +4,7 @@
 //! forwards the request, so a request takes one hop.
 //!
 //! The envelope of a [`ForwardedRequest`] has the sender's epoch of the cluster, and a node in another epoch refuses
-//! the request. Before [version 13](trandb_database::protocol::CLUSTER_EPOCHS), and for all other requests, the
-//! envelope has the first epoch.
+//! the request. For all other requests the envelope has the first epoch.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -15,8 +14,7 @@ use trandb_engine::ShardId;
 use trandb_trace::Span;
 
 use super::{
-    membership::admin_command::AdminCommand,
-    requests::{shard_request::ShardRequest, shard_response::RouteResult},
+    admin_command::AdminCommand, shard_request::ShardRequest, shard_response::RouteResult,
 };
 use crate::{
     cluster_map::NodeInfo,
@@ -33,7 +31,7 @@ use crate::{
 pub(crate) enum PeerRequest {
     /// The response is a `RouteResult`.
     Shard(ForwardedRequest),
-    /// Announces that the sender shuts down. The response is whether the cluster map says so.
+    /// Before version 14: an [`Announce`](Self::Announce) without addresses.
     Leave,
     /// Runs an operator's command. The response is an `AdminReply`.
     Admin(AdminCommand),
@@ -44,15 +42,13 @@ pub(crate) enum PeerRequest {
     CheckMembership(MembershipQuery),
     /// Asks which of these claims the receiver's votes confirm. The response lists their shards.
     ConfirmLeadership(Vec<LeadershipClaim>),
-    /// Fetches a `ReplicaSummary` of each replica.
+    /// From release `7c92d88c`: fetches the summary of each replica, without its first three fields.
     ReplicaSummaries,
     /// Fetches the `Fingerprints` of all shard replicas.
     Fingerprints,
-    /// Restarts the members group in this epoch with the receiver as its only voter. The response is
-    /// whether that happened. Only releases before version 13 send it, and their nodes must go on running afterwards.
+    /// A step of an earlier release's recovery, which is refused.
     BeginMembersEpoch(Epoch),
-    /// Announces that the sender has restarted with its data, maybe at [another address](super::membership::relocation). The
-    /// response is whether the cluster map says so.
+    /// Before version 14: an [`Announce`](Self::Announce) with addresses.
     Return(NodeInfo),
     /// The response is a [`TracedResult`].
     TracedShard(ForwardedRequest),
@@ -60,22 +56,24 @@ pub(crate) enum PeerRequest {
     Time,
     /// A read, with a claim of the receiver that the sender's vote confirms. The response is a `RouteResult`.
     ConfirmingRead(ForwardedRequest, LeadershipClaim),
-    /// Asks for the [room](super::replicas::incoming_shards) for a shard of this many bytes. The response is whether it is reserved.
+    /// Asks for the [room](crate::node::memory::incoming_shards) for a shard of this many bytes. The response is whether it is reserved.
     ReserveMemory(ShardId, u64),
     /// Fetches the receiver's `UsageReport`.
     Usage,
-    /// Like [`ReplicaSummaries`](Self::ReplicaSummaries). Each summary comes with the fields that its encoding lacks.
-    ///
-    /// It is sent at every version: a release before version 13 refuses it as malformed, and so tells its age.
+    /// Fetches a `ReplicaSummary` of each replica.
     ReplicaSummariesWithCopies,
-    /// Like [`BeginMembersEpoch`](Self::BeginMembersEpoch). The receiver first raises the protocol to this version.
+    /// A step of an earlier release's recovery, which is refused.
     BeginMembersEpochAtVersion(Epoch, ProtocolVersion),
-    /// Gives an encoded map to a former member that has missed its recovery. The response is empty.
+    /// A step of an earlier release's recovery, which is refused.
     TellRecovery(Vec<u8>),
     /// Fetches the receiver's `TrafficReport` of this many milliseconds. The response is an `Option`.
     ///
     /// It is sent at every version: a release before version 14 refuses it as malformed, and keeps the connection.
     Traffic(u64),
+    /// Announces that the sender's process with this number is up, maybe at [other
+    /// addresses](crate::node::membership::relocation). Without addresses it shuts down. The response is whether the
+    /// cluster map has the announcement.
+    Announce(u64, Option<NodeInfo>),
 }
 
 /// A request for a shard that the receiver leads.

@@ -101,11 +101,11 @@ impl ShardRequest {
     }
 }
 
-pub(super) fn is_append(write: &Mutation) -> bool {
+pub(crate) fn is_append(write: &Mutation) -> bool {
     matches!(write, Mutation::Update { update, .. } if matches!(update, Update::Append(_)))
 }
 
 /// Whether the results of `part` have values of any size.
-pub(super) fn returns_values(part: &TransactionOps) -> bool {
+pub(crate) fn returns_values(part: &TransactionOps) -> bool {
     !part.reads.is_empty() || part.writes.iter().any(is_append)
 }

@@ -16,13 +16,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trandb_engine::ShardId;
 
-use super::groups::Groups;
 use crate::{
     ids::{Epoch, GroupId},
     node::{
         lifecycle::Lifecycle,
+        messages::peer_request::{self, PeerRequest},
         names::group_list,
-        peer_request::{self, PeerRequest},
+        replicas::groups::Groups,
     },
     peer::Peers,
 };

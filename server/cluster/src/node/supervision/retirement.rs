@@ -13,7 +13,7 @@
 //!    replica. Then a majority confirms that it still leads in the same term.
 //! 2. So no log that could win an election has an entry that makes the replica a member.
 //! 3. A replica that is added later has [another id](crate::group::ReplicaId). The
-//!    [slot](super::slot) refuses messages to the deleted one.
+//!    [slot](crate::node::replicas::slot) refuses messages to the deleted one.
 //!
 //! Tests: `integration-tests/simulation/tests`, where nodes join and are removed.
 
@@ -23,11 +23,6 @@ use tokio::time::Instant;
 use trandb_database::task::sleep_coalesced;
 use trandb_engine::ShardId;
 
-use super::{
-    groups::Groups,
-    replica::{Replica, delete_replica},
-    slot::ReplicaSlot,
-};
 use crate::{
     group::{Group as _, RaftGroup, ReadError, ReplicaId, StateMachine},
     ids::{Epoch, NodeId},
@@ -35,8 +30,13 @@ use crate::{
     node::{
         health::local_health::LocalHealth,
         lifecycle::Lifecycle,
-        peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
+        messages::peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
         recovery::may_delete_spare,
+        replicas::{
+            groups::Groups,
+            replica::{Replica, delete_replica},
+            slot::ReplicaSlot,
+        },
         requests::read_index::{self, ReadIndexSender},
     },
     peer::Peers,
@@ -87,16 +87,16 @@ impl ReplicaRetirement {
             return;
         }
         if removed > Some(replica.epoch())
-            && !may_delete_spare(&self.groups, &self.peers, &self.health, [shard]).await
+            && !(may_delete_spare(&self.groups, &self.peers, &self.health, shard).await
+                && self.groups.may_discard(replica))
         {
-            return;
-        }
-        if removed > Some(replica.epoch()) && !self.groups.keep_checkpoint(replica).await {
             return;
         }
         let fence = slot.fence().await;
         let is_same = slot.replica().is_some_and(|now| now.id() == id);
-        if is_same && slot.epoch() == replica.epoch() && !self.groups.should_hold(shard) {
+        // A recovery counts on each replica that a frozen node has reported.
+        let is_needed = self.groups.should_hold(shard) || self.groups.is_frozen();
+        if is_same && slot.epoch() == replica.epoch() && !is_needed {
             delete_replica(replica).await;
             fence.replace(replica.epoch(), None);
             tracing::debug!(%shard, "replica deleted: other nodes hold the shard");
@@ -112,8 +112,9 @@ pub(crate) async fn may_exit(groups: &Groups, peers: &Peers) -> bool {
     let has_current = groups
         .shards()
         .any(|(_, it)| it.current_replica().is_some());
-    let keeps_the_rest =
-        groups.is_disowned() || groups.replicas().all(|it| groups.lacks_checkpoint(&it));
+    let keeps_the_rest = groups.is_disowned()
+        || groups.checkpoints.failure().is_some()
+        || groups.replicas().next().is_none();
     if has_current || !keeps_the_rest {
         return false;
     }

@@ -13,7 +13,7 @@ use std::{
 use tokio::time::Instant;
 use trandb_engine::ShardId;
 
-use crate::node::health::memory::LocalMemory;
+use crate::node::memory::LocalMemory;
 
 /// Time after which a request is forgotten. A leader repeats it until the replica votes.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(5);

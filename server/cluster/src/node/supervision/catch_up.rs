@@ -1,5 +1,7 @@
 //! Brings a node back that has restarted with its data. The node is not ready until then.
 //!
+//! It serves nothing at all until it has seen the members group with a majority.
+//!
 //! A replica has caught up once it has applied the log that a leader had after the restart. The leader's
 //! term must not be behind the replica's own. That log contains every entry that the replica has ever
 //! helped to commit, so the replica may then end its [abstention](RaftGroup::abstains).
@@ -13,11 +15,15 @@ use std::{
     time::Duration,
 };
 
-use super::{groups::Groups, slot::ReplicaSlot};
 use crate::{
     group::{Group as _, LogPosition, RaftGroup, StateMachine},
     ids::{Epoch, GroupId},
-    node::{lifecycle::Lifecycle, membership::handover, recovery::leaders_log_ends},
+    node::{
+        health::summaries::Holdings,
+        lifecycle::Lifecycle,
+        membership::handover,
+        replicas::{groups::Groups, slot::ReplicaSlot},
+    },
     peer::Peers,
 };
 
@@ -38,13 +44,16 @@ impl CatchUp {
     pub(crate) async fn run(self) {
         let mut targets = LogEnds::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
+            let holdings = Holdings::collect(&self.groups, &self.peers).await;
+            let epoch = self.groups.members_group.map_epoch();
+            if (holdings.leader(GroupId::MEMBERS)).is_some_and(|(_, it)| it.epoch == epoch) {
+                self.groups.awaits_majority.store(false, Ordering::Relaxed);
+            }
             // Update a target only in a new term. Under constant writes a moving target would never be reached.
-            for (group, end) in leaders_log_ends(&self.groups, &self.peers).await {
-                if targets
-                    .get(&group)
-                    .is_none_or(|target| target.term < end.term)
-                {
-                    targets.insert(group, end);
+            for (_, group, replica) in holdings.replicas() {
+                if let Some(end) = replica.last.filter(|_| replica.is_leader) {
+                    let target = targets.entry((group, replica.epoch)).or_insert(end);
+                    *target = if target.term < end.term { end } else { *target };
                 }
             }
             let mut all = check_slot(GroupId::MEMBERS, &self.groups.members_group, &targets).await;
@@ -65,12 +74,6 @@ impl CatchUp {
             }
         }
     }
-}
-
-/// Whether this node's map has all changes that were made before the call.
-pub(crate) async fn has_current_map(groups: &Groups, peers: &Peers) -> bool {
-    let (slot, targets) = (&groups.members_group, leaders_log_ends(groups, peers).await);
-    slot.current_replica().is_some() && check_slot(GroupId::MEMBERS, slot, &targets).await
 }
 
 /// Returns whether the slot is empty or its replica has caught up. Ends the abstention of a replica that has caught up.

@@ -1,0 +1,266 @@
+//! What a node does when it finds another [side](Side) of its database, at a seed or at an address of its map.
+//!
+//! | it finds | at its start | while it runs |
+//! |---|---|---|
+//! | a successor that has admitted it | starts frozen | adopts the successor's map |
+//! | any other successor | yields | yields, unless the successor may be a copy and its own cluster has a majority |
+//! | its ancestor, serving clients | exits, unless its own cluster serves too | reports it |
+//! | a sibling | starts | reports it |
+//!
+//! A node that *yields* restarts, sets its files aside, and joins the successor empty. If the successor has removed its
+//! name or given the name to another node, it exits and keeps its files.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::{sync::watch, time::Instant};
+
+use super::participant::Participant;
+use crate::{
+    bootstrap::{BootstrapRequest, BootstrapResponse},
+    cluster_map::{ClusterMap, NodeInfo, Side, WholeMap},
+    ids::{ClusterId, NodeId},
+    limits::PEER_REQUEST_TIMEOUT,
+    node::{
+        health::{local_health::LocalHealth, peer_health::PeerHealth},
+        lifecycle::{ExitReason, Lifecycle},
+        membership::bootstrap_client::{BootstrapClient, send_over},
+    },
+    recovery::{RecoveryRequest, Report},
+    transport::{Refusal, TransportError},
+};
+
+/// Time between two looks at the addresses that answer no probes.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A member of any cluster.
+pub(super) struct Neighbor {
+    pub(super) addr: String,
+    pub(super) name: String,
+    cluster: ClusterId,
+    /// Its id and its map. A node of an earlier release tells them only within its cluster.
+    map: Option<(NodeId, ClusterMap)>,
+    /// `None` if it is starting, or runs an earlier release.
+    pub(super) report: Option<Report>,
+    is_earlier_release: bool,
+}
+
+/// Sends a step of a recovery to the node at `addr`.
+pub(super) async fn ask(
+    client: &BootstrapClient,
+    addr: &str,
+    request: RecoveryRequest,
+) -> Result<Report, TransportError> {
+    let (request, now) = (BootstrapRequest::Recovery(request), Instant::now());
+    // A step may sync a file twice.
+    match send_over(
+        &client.anonymous,
+        addr,
+        &request,
+        now + 3 * PEER_REQUEST_TIMEOUT,
+    )
+    .await?
+    {
+        BootstrapResponse::Report(report) => Ok(*report),
+        _ => Err(TransportError::Failed),
+    }
+}
+
+impl Neighbor {
+    pub(super) async fn find_all(client: &BootstrapClient, addresses: Vec<String>) -> Vec<Self> {
+        let found = join_all(addresses.into_iter().map(|addr| Self::find(client, addr)));
+        found.await.into_iter().flatten().collect()
+    }
+
+    async fn find(client: &BootstrapClient, addr: String) -> Option<Self> {
+        let (request, deadline) = (
+            client.discover_request(),
+            Instant::now() + PEER_REQUEST_TIMEOUT,
+        );
+        let response = send_over(&client.anonymous, &addr, &request, deadline).await;
+        let Ok(BootstrapResponse::Member { name, cluster, .. }) = response else {
+            return None;
+        };
+        let report = ask(client, &addr, RecoveryRequest::Report).await;
+        let is_earlier_release = report == Err(Refusal::Malformed.into());
+        let mut map = report.as_ref().ok().map(|it| (it.node, *it.map.0.clone()));
+        if is_earlier_release {
+            map = client.fetch_map(addr.clone()).await;
+        }
+        let report = report.ok();
+        Some(Self {
+            addr,
+            name,
+            cluster,
+            map,
+            report,
+            is_earlier_release,
+        })
+    }
+
+    /// Its side of the `own` cluster; `None` if it has the same database, and is starting.
+    pub(super) fn side(&self, own: &ClusterMap) -> Option<Side> {
+        match &self.map {
+            Some((_, map)) => Some(own.side_of(map)),
+            None if self.cluster.database() != own.cluster().database() => Some(Side::Foreign),
+            None if !self.is_earlier_release => None,
+            None if self.cluster == own.cluster() => Some(Side::Own),
+            None => Some(Side::Sibling),
+        }
+    }
+
+    fn is_serving(&self) -> bool {
+        self.report.as_ref().is_some_and(|it| it.is_serving)
+    }
+
+    /// Its id and its map, if it belongs to a successor of the `own` cluster.
+    fn as_successor(&self, own: &ClusterMap) -> Option<&(NodeId, ClusterMap)> {
+        (self.map.as_ref()).filter(|(_, map)| own.side_of(map) == Side::Successor)
+    }
+}
+
+/// The exit of the old node `node`, once it meets the `successor`.
+fn exit_of_old_node(successor: &ClusterMap, node: NodeId, info: &NodeInfo) -> ExitReason {
+    match successor.members().get(&info.name) {
+        None => ExitReason::Removed,
+        Some(owner) if successor.is_old(owner.node) => ExitReason::Rejoin,
+        Some(owner) if owner.node > node => ExitReason::Superseded(owner.node),
+        Some(owner) if owner.info.peer_addr == info.peer_addr => ExitReason::Rejoin,
+        Some(_) => ExitReason::MovedOn,
+    }
+}
+
+/// Ends the old node `me`, which has met the `successor` at `addr`.
+fn yield_to(
+    (addr, successor): (&str, &ClusterMap),
+    me: NodeId,
+    client: &BootstrapClient,
+    lifecycle: &Lifecycle,
+) -> ExitReason {
+    tracing::warn!(
+        at = addr,
+        "the cluster was recovered apart from this node, whose data no longer counts"
+    );
+    let (reason, barred) = (
+        exit_of_old_node(successor, me, &client.info),
+        successor.barred_nodes(),
+    );
+    let others = successor
+        .addresses()
+        .filter(|to| !barred.contains(&to.node));
+    let seeds = others.map(|to| to.addr).chain([addr.to_owned()]);
+    let seeds = lifecycle
+        .successor
+        .get_or_init(|| seeds.collect::<Vec<_>>().join(" "));
+    match (&client.disk, reason) {
+        (Some(disk), ExitReason::Rejoin) => disk.mark_as_old(seeds),
+        (Some(disk), ExitReason::Removed | ExitReason::Superseded(_)) => {
+            disk.mark_as_evicted(successor.cluster_epoch());
+        }
+        _ => {}
+    }
+    reason
+}
+
+/// Checks that the node `me` may start from its `own` map, before it starts any replica. `responders` are the addresses
+/// of running members, and `seeds` those of its configuration. Returns the newest map of its side.
+pub(in crate::node) async fn check_restart(
+    (client, lifecycle): (&BootstrapClient, &Lifecycle),
+    (me, own): (NodeId, &ClusterMap),
+    (responders, seeds): (Vec<String>, &[String]),
+) -> Result<Option<ClusterMap>, ExitReason> {
+    let neighbors = Neighbor::find_all(client, responders).await;
+    let of_side = |side| {
+        neighbors
+            .iter()
+            .filter(move |it| it.side(own) == Some(side))
+    };
+    let is_frozen = (client.disk.as_ref()).is_some_and(|disk| disk.is_frozen(own.cluster()));
+    let successors =
+        || (neighbors.iter()).filter_map(|it| Some((&*it.addr, &it.as_successor(own)?.1)));
+    if let Some(successor) = successors().next()
+        && !(is_frozen && successors().any(|(_, map)| map.has_admitted(own, me)))
+    {
+        return Err(yield_to(successor, me, client, lifecycle));
+    }
+    // Old nodes whose names are removed or taken stop nobody: they exit when they meet this node.
+    let would_rejoin = |it: &Report| exit_of_old_node(own, it.node, &it.info) == ExitReason::Rejoin;
+    let ancestor =
+        of_side(Side::Ancestor).find(|it| it.is_serving() && it.report.iter().any(would_rejoin));
+    let ancestor = ancestor.filter(|_| !of_side(Side::Own).any(Neighbor::is_serving));
+    // A single stranger among the seeds must not keep the members from starting.
+    let peers = neighbors.iter().filter(|it| it.cluster == own.cluster());
+    let mut strangers = of_side(Side::Foreign).filter(|it| seeds.contains(&it.addr));
+    if let Some(other) = ancestor.or(strangers.nth(peers.count() + 1)) {
+        let (ours, theirs) = (own.cluster(), other.cluster);
+        return Err(ExitReason::OtherCluster { ours, theirs });
+    }
+    let maps = of_side(Side::Own).filter_map(|it| Some(it.map.clone()?.1));
+    Ok(maps.max_by_key(ClusterMap::revision))
+}
+
+impl Participant {
+    /// Looks at the seeds and the members that answer no probes, until the node stops.
+    pub(in crate::node) async fn watch_neighbors(
+        self: Arc<Self>,
+        health: Arc<LocalHealth>,
+        peers: watch::Receiver<PeerHealth>,
+    ) {
+        let groups = &self.groups;
+        while self.lifecycle.next_round(ROUND_INTERVAL).await && !self.lifecycle.must_exit() {
+            let nodes = groups.other_nodes().into_iter();
+            let (up, silent): (Vec<_>, Vec<_>) = nodes
+                .filter_map(|to| groups.addresses.locate(&to))
+                .partition(|to| peers.borrow().reports.contains_key(&to.node));
+            let mut addresses: Vec<_> = silent.into_iter().map(|to| to.addr).collect();
+            addresses.extend(self.config.seeds.clone());
+            addresses
+                .retain(|it| *it != groups.info.peer_addr && up.iter().all(|to| to.addr != *it));
+            addresses.sort();
+            addresses.dedup();
+            let neighbors = Neighbor::find_all(&self.client, addresses).await;
+            let has_majority = 2 * (up.len() + 1) > groups.map(|map| map.members().len());
+            let others = self.meet(&neighbors, has_majority).await;
+            if !others.is_empty() && others != *health.other_sides.borrow() {
+                tracing::warn!(
+                    nodes = others.join(", "),
+                    "there are two clusters: these nodes were recovered apart from this one"
+                );
+            }
+            health.other_sides.send_replace(others);
+        }
+    }
+
+    /// Adopts or yields to a successor among `neighbors`. Otherwise returns the nodes of other sides that are to be
+    /// reported.
+    async fn meet(self: &Arc<Self>, neighbors: &[Neighbor], has_majority: bool) -> Vec<String> {
+        let own = self.groups.map(Clone::clone);
+        let successors = || (neighbors.iter()).filter_map(|it| Some((it, it.as_successor(&own)?)));
+        if let Some((_, (_, map))) = successors().find(|(_, (_, map))| self.is_admitted_by(map)) {
+            let adopt = RecoveryRequest::Adopt(WholeMap(Box::new(map.clone())));
+            self.handle(adopt).await;
+            return Vec::new();
+        }
+        for (neighbor, (node, map)) in successors() {
+            // A copy runs at other addresses than its original.
+            let is_in_place = own
+                .info(*node)
+                .is_some_and(|it| it.peer_addr == neighbor.addr);
+            if is_in_place || !has_majority {
+                self.leave_cluster();
+                let (successor, me) = ((&*neighbor.addr, map), self.groups.node);
+                let reason = yield_to(successor, me, &self.client, &self.lifecycle);
+                self.lifecycle.request_exit(reason);
+                return Vec::new();
+            }
+        }
+        let others = neighbors.iter().filter(|it| match it.side(&own) {
+            Some(Side::Successor | Side::Sibling) => true,
+            Some(Side::Ancestor) => it.is_serving(),
+            _ => false,
+        });
+        others
+            .map(|it| format!("{} at {}", it.name, it.addr))
+            .collect()
+    }
+}

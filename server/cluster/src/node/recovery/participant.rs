@@ -1,0 +1,118 @@
+//! The steps that each node takes in a recovery.
+
+use std::{
+    error::Error,
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+};
+
+use trandb_database::task::run_blocking;
+
+use crate::{
+    cluster_map::{ClusterMap, Side, WholeMap},
+    group::{Group as _, StateMachine as _},
+    node::{
+        config::Config, health::summaries::replica_reports, lifecycle::Lifecycle,
+        membership::bootstrap_client::BootstrapClient, replicas::groups::Groups,
+    },
+    peer::MemberId,
+    recovery::{RecoveryRequest, Report},
+    timeline::TimelineId,
+};
+
+/// A member, as far as recoveries concern it.
+pub(in crate::node) struct Participant {
+    pub(in crate::node) config: Config,
+    pub(in crate::node) groups: Arc<Groups>,
+    pub(in crate::node) client: Arc<BootstrapClient>,
+    pub(in crate::node) lifecycle: Arc<Lifecycle>,
+    /// Held during a step.
+    pub(in crate::node) step: Mutex<()>,
+}
+
+impl Participant {
+    /// Takes the step of `request` if it applies, and reports the node's state afterwards.
+    pub(in crate::node) async fn handle(self: &Arc<Self>, request: RecoveryRequest) -> Report {
+        if request != RecoveryRequest::Report {
+            // On a thread of its own, the step also outlasts a caller that is dropped.
+            let this = Arc::clone(self);
+            if let Err(error) = run_blocking(move || this.take_step(request)).await {
+                tracing::error!(error, "cannot store a step of the recovery");
+            }
+        }
+        self.report()
+    }
+
+    fn take_step(&self, request: RecoveryRequest) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let _step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        let (groups, client) = (&self.groups, &self.client);
+        match request {
+            RecoveryRequest::Freeze(cluster, node)
+                if groups.me() == (MemberId { cluster, node }) =>
+            {
+                if let Some(disk) = &client.disk {
+                    disk.mark_as_frozen(cluster)?;
+                }
+                self.leave_cluster();
+                tracing::warn!(
+                    "a recovery has begun: this node serves nothing until it is finished"
+                );
+            }
+            RecoveryRequest::Adopt(WholeMap(map)) if self.is_admitted_by(&map) => {
+                let mut commitment = client.bootstrapper().commitment().ok_or("no member")?;
+                commitment.plan.cluster = map.cluster();
+                if let Some(disk) = &client.disk {
+                    disk.store_commitment(Some(commitment.clone()), Some(&map))?;
+                }
+                client.bootstrapper().resume(commitment);
+                let timeline = map.timeline();
+                groups.keep_map(*map);
+                client.peers.identity().assign(groups.me(), timeline);
+                groups.is_frozen.store(false, Ordering::SeqCst);
+                tracing::warn!(cluster = %groups.me().cluster, "this node belongs to the recovered cluster");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Ends all service, and all calls between this node and its cluster.
+    pub(super) fn leave_cluster(&self) {
+        self.groups.is_frozen.store(true, Ordering::SeqCst);
+        let identity = self.client.peers.identity();
+        identity.assign(MemberId::default(), TimelineId::default());
+    }
+
+    /// Whether this node has frozen for the recovery that has led to `map`.
+    pub(super) fn is_admitted_by(&self, map: &ClusterMap) -> bool {
+        let groups = &self.groups;
+        let admits =
+            |own: &_| map.side_of(own) == Side::Ancestor && map.has_admitted(own, groups.node);
+        groups.is_frozen() && groups.map(admits)
+    }
+
+    fn report(&self) -> Report {
+        let (groups, members_group) = (&self.groups, self.groups.members_group());
+        let is_frozen = groups.is_frozen();
+        let (mut logged, map) = (
+            members_group.read_with(Clone::clone),
+            groups.map(Clone::clone),
+        );
+        // No entry may be applied twice, so the log is read after the state.
+        for command in members_group.unapplied_commands() {
+            let _ = logged.apply(&command);
+        }
+        let logged = std::cmp::max_by_key(logged, map.clone(), ClusterMap::revision);
+        let holders = groups.other_holders().into_iter();
+        let holders = holders.filter_map(|to| Some(groups.addresses.locate(&to)?.addr));
+        Report {
+            node: groups.node,
+            info: groups.info.clone(),
+            is_frozen,
+            is_serving: !groups.is_paused() && groups.has_members_leader(),
+            map: WholeMap(Box::new(map)),
+            logged_map: WholeMap(Box::new(logged)),
+            peers: holders.chain(self.config.seeds.clone()).collect(),
+            replicas: replica_reports(groups).collect(),
+        }
+    }
+}
