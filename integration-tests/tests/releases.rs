@@ -217,7 +217,7 @@ impl Release {
             .await;
     }
 
-    /// Exports the checkpoint of a node that has returned after a recovery, and starts that cluster.
+    /// Exports the checkpoint of a node that has returned after a recovery, and starts that cluster, which lists it.
     async fn open_recovered_cluster(&self) {
         let export = ["export", &self.path("r2/checkpoints/1"), &self.path("kept")];
         assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));
@@ -233,6 +233,11 @@ impl Release {
             let response = send(cluster.address(1), get_key(key)).await;
             response.assert_status(status);
         }
+        let path = cluster.directory(1).join("checkpoints/1");
+        assert_eq!(
+            get_json(cluster.address(1), "/cluster").await["checkpoints"],
+            serde_json::json!([{"member": "n2", "path": path}])
+        );
     }
 
     async fn use_token(&self) {

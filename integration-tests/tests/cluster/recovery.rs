@@ -1,14 +1,18 @@
 //! Recovery of groups that have lost their majority for good.
 
-use std::time::Duration;
+use std::fs;
 
 use serde_json::{Value as Json, json};
-use tokio::time::Instant;
-use trandb_integration_tests::{cluster::ProcessCluster, eventually, raw_http::Request};
+use trandb_integration_tests::{
+    cluster::ProcessCluster,
+    eventually,
+    process::run_to_exit,
+    raw_http::{Request, send_request},
+};
 use trandb_processes::Signal;
 
 use super::{
-    availability::{cluster_status, get, put, send_until_available, write},
+    availability::{cluster_status, get, read, send_until_available, write},
     growth::{assert_all_keys, fill, post},
 };
 
@@ -93,8 +97,17 @@ async fn single_survivor_recovers_twice() {
             );
         }
         let both = format!("dead={}&dead={}", names[1], names[2]);
+        let old = cluster_status(&cluster, left).await;
+        let plan = Request::get(format!("/cluster/recover?{both}"));
+        let plan = send_request(cluster.address(left), &plan).await;
+        let plan: Json = serde_json::from_str(&plan.text()).expect("JSON");
+        assert_eq!(plan["admitted"], json!(names[..1]), "{plan}");
+        assert_eq!(plan["dead"], json!(names[1..]), "{plan}");
         let recovered = recover(&cluster, left, &both).await;
-        let me = cluster_status(&cluster, left).await["node"].clone();
+        let successor = cluster_status(&cluster, left).await;
+        assert_ne!(successor["cluster"], old["cluster"]);
+        assert_eq!(successor["database"], old["database"]);
+        let me = &successor["node"];
         let expected = [None, Some(0), Some(1), Some(2), Some(3)].map(|shard: Option<u16>| {
             json!({"shard": shard, "epoch": epoch, "node": me, "empty": false})
         });
@@ -118,26 +131,21 @@ async fn single_survivor_recovers_twice() {
     }
 }
 
-/// The member was paused during two recoveries.
+/// The node was paused during two recoveries. Nobody starts it again: its process executes itself.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: just suite process-clusters"]
-async fn member_two_epochs_behind_catches_up() {
-    let mut cluster = ProcessCluster::start(3).await;
+async fn node_that_missed_two_recoveries_joins_empty() {
+    let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
     write(&cluster, 0, "k", "first").await;
     wait_until_replicated(&cluster, 3).await;
     cluster.signal(1, Signal::SIGSTOP);
-    for (epoch, (left, dead)) in (2..).zip([(0, 2), (2, 0)]) {
+    // The second recovery need not name the old node of the first.
+    for (epoch, (left, dead, named)) in (2..).zip([(0, 2, "dead=n2&dead=n3"), (2, 0, "dead=n1")]) {
         cluster.kill(dead);
-        eventually("the survivor rejects requests", async || {
-            get(&cluster, left, "k").await.0 == 503
-        })
-        .await;
-        recover(&cluster, left, &format!("dead=n2&dead=n{}", dead + 1)).await;
+        fs::remove_dir_all(cluster.directory(dead)).expect("a directory");
+        recover(&cluster, left, named).await;
         let value = format!("epoch {epoch}");
-        eventually("the survivor serves requests", async || {
-            put(&cluster, left, "k", &value).await == 200
-        })
-        .await;
+        write(&cluster, left, "k", &value).await;
         cluster.start_node(dead);
         eventually("the survivor has another voter", async || {
             let status = cluster_status(&cluster, left).await;
@@ -150,15 +158,18 @@ async fn member_two_epochs_behind_catches_up() {
         .await;
     }
     cluster.signal(1, Signal::SIGCONT);
-    let until = Instant::now() + Duration::from_secs(2);
-    while Instant::now() < until {
-        let (status, value) = get(&cluster, 1, "k").await;
-        assert!(status == 503 || value == "epoch 3", "{status}: {value}");
-    }
-    cluster.ensure_ready().await;
-    for group in groups(&cluster_status(&cluster, 1).await) {
-        assert_eq!(group["epoch"], 3, "{group}");
-    }
+    let path = cluster.directory(1).join("checkpoints/1");
+    eventually("the cluster lists the old files", async || {
+        cluster_status(&cluster, 2).await["checkpoints"] == json!([{"member": "n2", "path": path}])
+    })
+    .await;
+    assert_eq!(read(&cluster, 1, "k").await, (200, "epoch 3".to_owned()));
+    let output = cluster.directory(1).with_file_name("kept");
+    let paths = [&path, &output].map(|path| path.to_str().expect("UTF-8"));
+    let export = run_to_exit(&["export", paths[0], paths[1]], &[]).await;
+    assert_eq!(export.code, Some(0));
+    let lines = fs::read_to_string(output.join("shard-0-epoch-1.jsonl")).expect("an export");
+    assert!(lines.contains("\"first\""), "{lines}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,10 +215,9 @@ async fn shard_starts_empty_only_after_its_own_confirmation() {
         );
     }
     let recovered = recover(&cluster, 0, &format!("dead=n3&allow_empty={lost}")).await;
-    assert_eq!(
-        (&recovered[0]["shard"], &recovered[0]["empty"]),
-        (lost, &json!(true))
-    );
+    let restarted = recovered.as_array().expect("a list").iter();
+    let restarted: Vec<_> = restarted.map(|it| [&it["shard"], &it["empty"]]).collect();
+    assert_eq!(json!(restarted), json!([[null, false], [lost, true]]));
     eventually("the node is ready", async || {
         cluster_status(&cluster, 0).await["ready"] == true
     })

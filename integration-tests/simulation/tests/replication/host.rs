@@ -172,7 +172,10 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
         .filter(|limit| host >= limit.first_host);
     let listener = Throttled::new(SimulatedListener::bind().await?, limit);
     let (first_process, stored) = load_disk(host, process, &plan, &world).await?;
-    let config = config(host, process, &plan, &world.lock());
+    let mut config = config(host, process, &plan, &world.lock());
+    if let Some(addresses) = world.lock().successors.remove(&host) {
+        config.join_successor(&addresses);
+    }
     let node = Node::start_from(stored, config, SimulatedNetwork, listener)?;
     {
         let mut world = world.lock();
@@ -225,20 +228,43 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
     if !plan.quorum_losses.is_empty() {
         spawn(recover_when_survivor(host, node.clone(), world.clone()));
     }
-    match node.exit_reason().await {
+    exit_when_told(host, &node, &plan, &world).await
+}
+
+/// Ends the process when its node must exit, and schedules the next start of the host.
+async fn exit_when_told(host: usize, node: &Node, plan: &Plan, world: &Shared) -> turmoil::Result {
+    let rejoins = match node.exit_reason().await {
         ExitReason::Superseded(_) => std::future::pending().await,
-        ExitReason::Removed => {}
+        ExitReason::Removed => false,
+        ExitReason::Rejoin => true,
         reason => return Err(format!("the node must exit: {reason:?}").into()),
-    }
+    };
     node.stop(Instant::now() + Duration::from_secs(1)).await;
     let mut world = world.lock();
+    world.nodes.remove(&host);
+    if rejoins {
+        world.trace.add(format_args!("{host} yields"));
+        world.counts.yielded += 1;
+        // The next process on this disk is another node.
+        world.processes_started += 1;
+        let next = world.processes_started;
+        if let Some((first_process, _)) = world.disks.get_mut(&host) {
+            *first_process = next;
+        } else {
+            let addresses = node.successor().ok_or("the node knows no successor")?;
+            world.successors.insert(host, addresses.to_owned());
+        }
+        world.restarts.push((host, 0));
+        return Ok(());
+    }
     world.trace.add(format_args!("{host} was removed"));
     world.counts.removed += 1;
     world.disks.remove(&host);
-    world.nodes.remove(&host);
     let mut removals = plan.removals.iter();
     let back_ms = removals.find_map(|(_, removed, back_ms)| back_ms.filter(|_| *removed == host));
-    world.removed.extend(back_ms.map(|back_ms| (host, back_ms)));
+    world
+        .restarts
+        .extend(back_ms.map(|back_ms| (host, back_ms)));
     Ok(())
 }
 

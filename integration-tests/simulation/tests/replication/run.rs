@@ -223,8 +223,8 @@ impl Run<'_> {
 
     fn tick(&mut self) -> Result<(), String> {
         let now = self.now();
-        let removed = std::mem::take(&mut self.world.lock().removed);
-        for (host, back_ms) in removed {
+        let restarts = std::mem::take(&mut self.world.lock().restarts);
+        for (host, back_ms) in restarts {
             self.hosts.start_after(host, back_ms);
         }
         self.hosts.step()?;

@@ -42,6 +42,8 @@ pub(crate) struct Counts {
     pub(crate) presumed_dead: bool,
     /// Groups that were recovered after the loss of their quorum.
     pub(crate) recovered: usize,
+    /// Old nodes that have met the successor of their cluster, and have restarted to join it.
+    pub(crate) yielded: usize,
     /// Disks that were replaced, because a start found damage.
     pub(crate) damaged: usize,
     /// Locks that were taken.
@@ -66,6 +68,7 @@ impl Counts {
         self.removed += other.removed;
         self.presumed_dead |= other.presumed_dead;
         self.recovered += other.recovered;
+        self.yielded += other.yielded;
         self.damaged += other.damaged;
         self.locks += other.locks;
         self.outcomes += other.outcomes;
@@ -104,8 +107,10 @@ pub(crate) struct World {
     pub(crate) disks: BTreeMap<usize, (u64, SimulatedDisk)>,
     /// The hosts that run the node of another host, each with that host.
     pub(crate) guests: BTreeMap<usize, usize>,
-    /// Hosts of stopped, removed members that will start again, with the downtime in milliseconds.
-    pub(crate) removed: Vec<(usize, u64)>,
+    /// Hosts whose processes have exited and will start again, with the downtime in milliseconds.
+    pub(crate) restarts: Vec<(usize, u64)>,
+    /// The addresses that a host without a disk passes from a process that has yielded to the next one.
+    pub(crate) successors: BTreeMap<usize, String>,
     pub(crate) ledger: Ledger,
     /// A violation that a process has found itself.
     pub(crate) violation: Option<String>,
