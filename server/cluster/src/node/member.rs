@@ -1,52 +1,38 @@
 //! A member of a cluster: its replicas, what it offers to callers, and its background loops.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, atomic::AtomicBool},
-    time::Duration,
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
 };
 
 use tokio::sync::{Semaphore, watch};
-use trandb_database::{clock::Clock, task};
+use trandb_database::task;
 use trandb_engine::ShardId;
 
 use super::{
+    Node,
     config::Config,
-    disk::{AddressHistory, NodeDisk, StoredGroups},
+    context::Context,
+    disk::{AddressHistory, StoredGroups},
     event_log,
-    health::{
-        clock_sync::ClockSync, consistency::ConsistencyCheck, failure_detector::FailureDetector,
-        lag_detector::LagDetector, local_health::LocalHealth, peer_health::PeerHealth,
-        status::StatusReporter, usage_board::UsageBoard,
-    },
-    lifecycle::Lifecycle,
-    membership::{admin::Admin, bootstrap_client::BootstrapClient, relocation::Relocation},
-    memory::PeerMemory,
-    reconciler::Reconciler,
-    recovery::{AutomaticRecovery, EpochFollower, Participant},
+    health::{status::StatusReporter, usage_board::UsageBoard},
+    membership::admin::Admin,
+    messages::bootstrap_client::BootstrapClient,
     replicas::{
-        checkpoints::stored_end,
         creation::{self, CreationSender, ReplicaCreator},
         factory::ReplicaFactory,
         groups::Groups,
         known_layout::KnownLayout,
+        replica::Replica,
+        shedding,
         slot::ReplicaSlot,
-        snapshot_scheduler::SnapshotScheduler,
     },
     requests::{
-        admission::AdmissionControl,
-        forward_window::ForwardWindows,
-        gate_queue::GateQueue,
-        gatekeeper,
-        leader_client::LeaderClient,
-        local_replicas::LocalReplicas,
-        read_index::{self, ReadIndex, ReadIndexSender},
+        admission::AdmissionControl, forward_window::ForwardWindows, gate_queue::GateQueue,
+        gatekeeper, leader_client::LeaderClient, local_replicas::LocalReplicas, read_index,
         router::Router,
     },
     resharding,
-    supervision::{
-        catch_up::CatchUp, prober::Prober, retirement::ReplicaRetirement, watchdog::ReplicaWatchdog,
-    },
 };
 use crate::{
     cluster_map::{BootstrapPlan, ClusterMap},
@@ -55,15 +41,11 @@ use crate::{
     },
     ids::{Epoch, NodeId},
     limits::MEMBERSHIP_CHANGES_MAX,
-    peer::Peers,
 };
-
-/// Time between two updates of the checkpoints.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A member of a cluster.
 pub(super) struct Member {
-    pub(super) recovery: Arc<Participant>,
+    pub(super) context: Arc<Context>,
     pub(super) groups: Arc<Groups>,
     pub(super) local_shards: Arc<LocalReplicas>,
     pub(super) router: Router,
@@ -73,170 +55,140 @@ pub(super) struct Member {
     pub(super) usage: UsageBoard,
 }
 
-/// Starts a node that has joined its cluster.
-pub(super) struct MemberBuilder {
-    pub(super) config: Config,
-    pub(super) client: Arc<BootstrapClient>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) lifecycle: Arc<Lifecycle>,
-    pub(super) clock: Clock,
-    pub(super) health: Arc<LocalHealth>,
-    pub(super) disk: Option<Arc<NodeDisk>>,
-    /// The newest cluster map of the other nodes, unless this node founds its cluster.
-    pub(super) newest_map: Option<ClusterMap>,
-    pub(super) history: AddressHistory,
-}
-
-impl MemberBuilder {
-    /// Starts the replicas and loops of the member `node`, in the cluster that was created from
-    /// `plan`. `stored` has its groups if it has restarted with its data.
+impl Node {
+    /// Starts the replicas and loops of the member `node`, in the cluster that was created from `plan`. `stored` has its
+    /// groups if it has restarted with its data. `newest_map` is that of the other nodes.
     ///
     /// # Errors
     ///
     /// The settings of the groups are invalid.
-    pub(super) async fn start(
-        self,
-        plan: BootstrapPlan,
-        node: NodeId,
+    pub(super) async fn start_member(
+        &self,
+        (config, client): (Config, Arc<BootstrapClient>),
+        (plan, node): (BootstrapPlan, NodeId),
         stored: Option<StoredGroups>,
+        newest_map: Option<ClusterMap>,
+        history: AddressHistory,
     ) -> Result<Member, ChangeError> {
-        let has_restarted = stored.is_some();
-        let stored = stored.unwrap_or_else(|| StoredGroups::new(&plan, &self.config.settings));
+        let (has_restarted, disk) = (stored.is_some(), self.disk.as_ref());
+        let mut stored = stored.unwrap_or_else(|| StoredGroups::new(&plan, &config.settings));
         if node == NodeId(1) && !has_restarted {
             // This node has initiated the cluster, so no other one could tell it the time.
-            self.clock.advance_to((self.config.wall_clock)());
+            self.clock.advance_to((config.wall_clock)());
         }
+        let is_frozen = disk.is_some_and(|disk| disk.is_frozen(plan.cluster));
         let factory = Arc::new(ReplicaFactory {
             layout: Arc::new(KnownLayout::new(plan.config.layout())),
             plan,
-            settings: self.config.settings.clone(),
+            settings: config.settings.clone(),
             peers: Arc::clone(&self.peers),
             memory: Arc::clone(&self.health.memory),
             snapshot_permits: SnapshotPermits::default(),
-            stores: self
-                .disk
-                .as_ref()
-                .map(|disk| stored.stores(disk.journal()))
-                .unwrap_or_default(),
+            stores: disk.map_or_else(Vec::new, |disk| stored.stores(disk.journal())),
         });
-        let mut groups = self.start_groups(&factory, node, stored).await?;
-        let is_frozen = |disk: &Arc<NodeDisk>| disk.is_frozen(factory.plan.cluster);
-        groups.is_frozen = self.disk.as_ref().is_some_and(is_frozen).into();
-        groups.awaits_majority = has_restarted.into();
-        let groups = Arc::new(groups);
-        // The cluster's time stands still while all nodes are down. The time of an outdated replica does not count: the
-        // recovered cluster may be far behind it, and a jump would end its watches.
-        let slots = groups.shards().map(|(_, slot)| slot);
-        for replica in slots.filter_map(ReplicaSlot::current_replica) {
-            // The last entries are applied only after an election. Their time counts now: it would otherwise
-            // reach the other shards later, as a jump.
-            let times = replica
-                .unapplied_commands()
-                .filter_map(|command| command.time());
-            self.clock.advance_to(times.max().unwrap_or_default());
-            self.clock
-                .advance_to(replica.read_with(|replica| replica.shard().clock()));
-            self.clock.advance_to(
-                replica
-                    .read_with(|replica| replica.shard().change_log_end())
-                    .unwrap_or_default(),
-            );
-        }
+        let maps = stored.fetched_map.take().into_iter().chain(newest_map);
+        let map = maps.max_by_key(ClusterMap::revision);
+        let (members, shards) = start_replicas((&config, &client), &factory, node, stored).await?;
+        let layout = Arc::clone(&factory.layout);
+        let mut groups = Groups::new(node, &config, &self.peers, members, shards, layout, map);
+        (groups.is_frozen, groups.awaits_majority) = (is_frozen.into(), has_restarted.into());
         if groups.awaits_upgrade() && has_restarted {
             tracing::warn!(
                 version = %groups.map(ClusterMap::protocol),
                 "this node serves nothing until a majority with this release has raised the stored protocol version"
             );
         }
-        self.spawn_relocation(&groups);
-        self.spawn_disk_loops(&groups, &factory);
-        let has_caught_up = self.spawn_catch_up(&groups, has_restarted);
-        Ok(self.start_services(groups, factory, has_caught_up))
+        let context = Arc::new(Context {
+            config,
+            groups: Arc::new(groups),
+            factory,
+            peers: Arc::clone(&self.peers),
+            client,
+            lifecycle: Arc::clone(&self.lifecycle),
+            clock: self.clock.clone(),
+            disk: self.disk.clone(),
+            health: Arc::clone(&self.health),
+            peer_health: watch::Sender::default(),
+            peer_memory: Arc::default(),
+            full_disks: watch::Sender::default(),
+            diverged: watch::Sender::default(),
+            has_caught_up: Arc::new(AtomicBool::new(!has_restarted)),
+            membership_changes: Semaphore::new(MEMBERSHIP_CHANGES_MAX),
+            recovery_step: parking_lot::Mutex::default(),
+        });
+        context.resume_clock();
+        context.spawn_loops(history, has_restarted);
+        Ok(context.start_services())
     }
+}
 
-    /// A node without a data directory cannot move: it joins as a new one.
-    fn spawn_relocation(&self, groups: &Arc<Groups>) {
-        if let Some(disk) = &self.disk {
-            let relocation = Relocation {
-                groups: Arc::clone(groups),
-                peers: Arc::clone(&self.peers),
-                client: Arc::clone(&self.client),
-                lifecycle: Arc::clone(&self.lifecycle),
-                disk: Arc::clone(disk),
-                seeds: self.config.seeds.clone(),
-                history: self.history.clone(),
-            };
-            task::spawn(relocation.run());
-        }
-    }
-
-    fn spawn_disk_loops(&self, groups: &Arc<Groups>, factory: &ReplicaFactory) {
-        if let Some(disk) = &self.disk {
-            let memory = Arc::clone(&self.health.memory);
-            disk.journal()
-                .hold_reserve(move || memory.budget.snapshot_bytes());
-            let scheduler = SnapshotScheduler {
-                groups: Arc::clone(groups),
-                journal: Arc::clone(disk.journal()),
-                stores: factory.stores.clone(),
-                lifecycle: Arc::clone(&self.lifecycle),
-            };
-            task::spawn(scheduler.run());
-            let (groups, journal) = (Arc::clone(groups), Arc::clone(disk.journal()));
-            let lifecycle = Arc::clone(&self.lifecycle);
-            task::spawn(async move {
-                while !lifecycle.is_stopping() {
-                    let replicas = groups.replicas().filter_map(|it| stored_end(&it));
-                    groups
-                        .checkpoints
-                        .update(Arc::clone(&journal), replicas)
-                        .await;
-                    lifecycle.next_round(CHECKPOINT_INTERVAL).await;
-                }
+impl Context {
+    /// The cluster's time stands still while all nodes are down. The time of an outdated replica does not count: the
+    /// recovered cluster may be far behind it, and a jump would end its watches.
+    fn resume_clock(&self) {
+        let slots = self.groups.shards().map(|(_, slot)| slot);
+        for replica in slots.filter_map(ReplicaSlot::current_replica) {
+            // The last entries are applied only after an election. Their time counts now: it would otherwise
+            // reach the other shards later, as a jump.
+            let times = replica.unapplied_commands().filter_map(|it| it.time());
+            self.clock.advance_to(times.max().unwrap_or_default());
+            replica.read_with(|replica| {
+                let shard = replica.shard();
+                self.clock.advance_to(shard.clock());
+                (self.clock).advance_to(shard.change_log_end().unwrap_or_default());
             });
         }
     }
 
-    /// Returns the flag that is set once the node has caught up.
-    fn spawn_catch_up(&self, groups: &Arc<Groups>, has_restarted: bool) -> Arc<AtomicBool> {
-        let is_done = Arc::new(AtomicBool::new(!has_restarted));
-        if has_restarted {
-            let catch_up = CatchUp {
-                groups: Arc::clone(groups),
-                peers: Arc::clone(&self.peers),
-                lifecycle: Arc::clone(&self.lifecycle),
-                is_done: Arc::clone(&is_done),
-            };
-            task::spawn(catch_up.run());
+    /// Spawns the loops that need nothing but the context.
+    fn spawn_loops(self: &Arc<Self>, history: AddressHistory, has_restarted: bool) {
+        let this = || Arc::clone(self);
+        // A node without a data directory cannot move: it joins as a new one.
+        if let Some(disk) = &self.disk {
+            let (journal, memory) = (disk.journal(), Arc::clone(&self.health.memory));
+            journal.hold_reserve(move || memory.budget.snapshot_bytes());
+            task::spawn(this().relocate(Arc::clone(disk), history));
+            task::spawn(this().write_snapshots(Arc::clone(journal)));
+            task::spawn(this().keep_checkpoints(Arc::clone(journal)));
         }
-        is_done
+        if has_restarted {
+            task::spawn(this().catch_up());
+        }
+        this().spawn_reconcilers();
+        task::spawn(this().probe_peers());
+        task::spawn(this().sync_clock());
+        task::spawn(this().check_consistency());
+        task::spawn(this().watch_replicas());
+        task::spawn(this().retire_replicas());
+        task::spawn(this().follow_epochs());
+        task::spawn(this().watch_neighbors());
+        let shortages = self.config.settings.ceiling.shortages();
+        let (groups, lifecycle) = (Arc::clone(&self.groups), Arc::clone(&self.lifecycle));
+        // Not `task::spawn`: this task needs no random numbers of a simulation.
+        tokio::spawn(shedding::run(shortages, groups, lifecycle));
     }
 
-    fn start_services(
-        &self,
-        groups: Arc<Groups>,
-        factory: Arc<ReplicaFactory>,
-        has_caught_up: Arc<AtomicBool>,
-    ) -> Member {
-        let read_index = self.spawn_read_index(&groups);
-        let creations = self.spawn_replica_creator(&groups, &factory);
-        let (peer_health_sender, peer_health) = watch::channel(PeerHealth::default());
-        self.spawn_reconciler(&groups, peer_health.clone());
-        let admission = self.spawn_prober(&groups, peer_health_sender, &has_caught_up);
-        let diverged = self.spawn_consistency_check(&groups);
-        self.spawn_replica_loops(&groups, Arc::clone(&factory));
-        let shortages = self.config.settings.ceiling.shortages();
-        // Not `task::spawn`: this task needs no random numbers of a simulation.
-        tokio::spawn(super::replicas::shedding::run(
-            shortages,
-            Arc::clone(&groups),
-            Arc::clone(&self.lifecycle),
-        ));
+    /// Starts all that serves the requests of clients, operators and other nodes.
+    fn start_services(self: Arc<Self>) -> Member {
+        let (groups, lifecycle) = (|| Arc::clone(&self.groups), || Arc::clone(&self.lifecycle));
+        let (read_index, reads) = read_index::channel();
+        task::spawn(Arc::clone(&self).confirm_reads(reads));
+        let (creations, queue) = creation::channel();
+        let creator = ReplicaCreator {
+            groups: groups(),
+            factory: Arc::clone(&self.factory),
+            lifecycle: lifecycle(),
+        };
+        task::spawn(creator.run(queue));
         let (gates, arrivals) = GateQueue::channel();
         let local_shards = Arc::new(LocalReplicas {
-            groups: Arc::clone(&groups),
-            lifecycle: Arc::clone(&self.lifecycle),
-            admission,
+            groups: groups(),
+            lifecycle: lifecycle(),
+            admission: AdmissionControl {
+                local_memory: Arc::clone(&self.health.memory),
+                peer_memory: Arc::clone(&self.peer_memory),
+                full_disks: self.full_disks.subscribe(),
+            },
             health: Arc::clone(&self.health),
             clock: self.clock.clone(),
             read_index,
@@ -244,49 +196,33 @@ impl MemberBuilder {
         });
         task::spawn(gatekeeper::run(Arc::clone(&local_shards), arrivals));
         let status = Arc::new(StatusReporter {
-            groups: Arc::clone(&groups),
+            groups: groups(),
             local_health: Arc::clone(&self.health),
-            peer_health: peer_health.clone(),
-            diverged,
+            peer_health: self.peer_health.subscribe(),
+            diverged: self.diverged.subscribe(),
             has_been_ready: AtomicBool::new(false),
-            has_caught_up,
+            has_caught_up: Arc::clone(&self.has_caught_up),
         });
-        task::spawn(event_log::run(
-            Arc::clone(&status),
-            Arc::clone(&self.lifecycle),
-        ));
+        task::spawn(event_log::run(Arc::clone(&status), lifecycle()));
         let router = Router::new(LeaderClient {
-            groups: Arc::clone(&groups),
+            groups: groups(),
             local_shards: Arc::clone(&local_shards),
             peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
+            lifecycle: lifecycle(),
             windows: ForwardWindows::default(),
         });
-        let recovery = Arc::new(Participant {
-            config: self.config.clone(),
-            groups: Arc::clone(&groups),
-            client: Arc::clone(&self.client),
-            lifecycle: Arc::clone(&self.lifecycle),
-            step: Mutex::default(),
-        });
-        let health = Arc::clone(&self.health);
-        task::spawn(Arc::clone(&recovery).watch_neighbors(health, peer_health.clone()));
         let admin = Admin {
-            groups: Arc::clone(&groups),
+            groups: groups(),
             peers: Arc::clone(&self.peers),
-            peer_health,
+            peer_health: self.peer_health.subscribe(),
             local_shards: Arc::clone(&local_shards),
         };
-        self.spawn_automatic_recovery(&groups, router.clone());
-        resharding::spawn(
-            admin.clone(),
-            router.clone(),
-            factory,
-            Arc::clone(&self.config.random),
-        );
+        task::spawn(Arc::clone(&self).recover_automatically(router.clone()));
+        let (factory, random) = (Arc::clone(&self.factory), Arc::clone(&self.config.random));
+        resharding::spawn(admin.clone(), router.clone(), factory, random);
         Member {
-            recovery,
-            groups,
+            groups: groups(),
+            context: self,
             local_shards,
             router,
             admin,
@@ -295,197 +231,55 @@ impl MemberBuilder {
             usage: UsageBoard::default(),
         }
     }
+}
 
-    async fn start_groups(
-        &self,
-        factory: &ReplicaFactory,
-        node: NodeId,
-        stored: StoredGroups,
-    ) -> Result<Groups, ChangeError> {
-        let plan = &factory.plan;
-        let is_initial = plan.node_id(self.client.bootstrapper().incarnation()) == Some(node);
-        let voters: BTreeMap<NodeId, String> = plan
-            .members_with_ids()
-            .map(|(node, member)| (node, member.info.peer_addr.clone()))
-            .collect();
-        let members_group = match stored.members_group.replica {
-            Some(replica) => factory.resume_members_group(replica).await?,
-            None => factory.start_members_group(node).await?,
-        };
-        // Every initial member sets the same voters before it answers any message of the groups.
-        // That is as if each log began with this membership. Other nodes get their replicas when
-        // leaders add them.
-        if is_initial && members_group.epoch() == Epoch::FIRST {
-            initialize_once(&members_group, &voters).await?;
-        }
-        let first = ReplicaId::first(node);
-        // A recovery without any data begins a later epoch with its survivor alone.
-        let survivor = BTreeMap::from([(node, self.config.info.peer_addr.clone())]);
-        let mut shards = Vec::new();
-        for (shard, stored) in (0..).map(ShardId).zip(stored.shards) {
-            let is_founding = shard.0 < plan.config.shards.get();
-            let replica = match stored.replica {
-                Some(replica) => factory.resume_shard(shard, replica).await?,
-                None if is_initial && is_founding && stored.slot == SlotState::UNUSED => {
-                    factory.start_shard(shard, Epoch::FIRST, first).await?
-                }
-                None => {
-                    shards.push(ReplicaSlot::vacant(stored.slot));
-                    continue;
-                }
-            };
-            let is_first_epoch = replica.epoch() == Epoch::FIRST;
-            // A child has its own founders.
-            if replica.id() == first && (is_founding || !replica.epoch().is_founding()) {
-                initialize_once(&replica, if is_first_epoch { &voters } else { &survivor }).await?;
+/// Starts the replica of the members group, and fills the slots of the shards.
+async fn start_replicas(
+    (config, client): (&Config, &BootstrapClient),
+    factory: &ReplicaFactory,
+    node: NodeId,
+    stored: StoredGroups,
+) -> Result<(RaftGroup<ClusterMap>, Vec<ReplicaSlot<Replica>>), ChangeError> {
+    let plan = &factory.plan;
+    let is_initial = plan.node_id(client.bootstrapper().incarnation()) == Some(node);
+    let voters: BTreeMap<NodeId, String> = plan
+        .members_with_ids()
+        .map(|(node, member)| (node, member.info.peer_addr.clone()))
+        .collect();
+    let members_group = match stored.members_group.replica {
+        Some(replica) => factory.resume_members_group(replica).await?,
+        None => factory.start_members_group(node).await?,
+    };
+    // Every initial member sets the same voters before it answers any message of the groups.
+    // That is as if each log began with this membership. Other nodes get their replicas when
+    // leaders add them.
+    if is_initial && members_group.epoch() == Epoch::FIRST {
+        initialize_once(&members_group, &voters).await?;
+    }
+    let first = ReplicaId::first(node);
+    // A recovery without any data begins a later epoch with its survivor alone.
+    let survivor = BTreeMap::from([(node, config.info.peer_addr.clone())]);
+    let mut shards = Vec::new();
+    for (shard, stored) in (0..).map(ShardId).zip(stored.shards) {
+        let is_founding = shard.0 < plan.config.shards.get();
+        let replica = match stored.replica {
+            Some(replica) => factory.resume_shard(shard, replica).await?,
+            None if is_initial && is_founding && stored.slot == SlotState::UNUSED => {
+                factory.start_shard(shard, Epoch::FIRST, first).await?
             }
-            shards.push(ReplicaSlot::with(replica));
+            None => {
+                shards.push(ReplicaSlot::vacant(stored.slot));
+                continue;
+            }
+        };
+        let is_first_epoch = replica.epoch() == Epoch::FIRST;
+        // A child has its own founders.
+        if replica.id() == first && (is_founding || !replica.epoch().is_founding()) {
+            initialize_once(&replica, if is_first_epoch { &voters } else { &survivor }).await?;
         }
-        let maps = stored
-            .fetched_map
-            .into_iter()
-            .chain(self.newest_map.clone());
-        let (map, layout) = (
-            maps.max_by_key(ClusterMap::revision),
-            Arc::clone(&factory.layout),
-        );
-        Ok(Groups::new(
-            node,
-            &self.config,
-            &self.peers,
-            members_group,
-            shards,
-            layout,
-            map,
-        ))
+        shards.push(ReplicaSlot::with(replica));
     }
-
-    fn spawn_read_index(&self, groups: &Arc<Groups>) -> ReadIndexSender {
-        let (reads, queue) = read_index::channel();
-        let read_index = ReadIndex {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-        };
-        task::spawn(read_index.run(queue));
-        reads
-    }
-
-    /// Returns the queue for the replicas to create.
-    fn spawn_replica_creator(
-        &self,
-        groups: &Arc<Groups>,
-        factory: &Arc<ReplicaFactory>,
-    ) -> CreationSender {
-        let (creations, queue) = creation::channel();
-        let creator = ReplicaCreator {
-            groups: Arc::clone(groups),
-            factory: Arc::clone(factory),
-            lifecycle: Arc::clone(&self.lifecycle),
-        };
-        task::spawn(creator.run(queue));
-        creations
-    }
-
-    fn spawn_reconciler(&self, groups: &Arc<Groups>, peer_health: watch::Receiver<PeerHealth>) {
-        let reconciler = Reconciler {
-            groups: Arc::clone(groups),
-            lifecycle: Arc::clone(&self.lifecycle),
-            peers: Arc::clone(&self.peers),
-            local_health: Arc::clone(&self.health),
-            peer_health,
-            change_permits: Semaphore::new(MEMBERSHIP_CHANGES_MAX),
-        };
-        reconciler.spawn();
-    }
-
-    /// Returns the admission control, which the prober keeps up to date.
-    fn spawn_prober(
-        &self,
-        groups: &Arc<Groups>,
-        peer_health: watch::Sender<PeerHealth>,
-        has_caught_up: &Arc<AtomicBool>,
-    ) -> AdmissionControl {
-        let (full_disks_sender, full_disks) = watch::channel(BTreeSet::new());
-        let peer_memory = Arc::new(PeerMemory::default());
-        let prober = Prober {
-            seeds: self.config.seeds.clone(),
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            client: Arc::clone(&self.client),
-            lifecycle: Arc::clone(&self.lifecycle),
-            has_caught_up: Arc::clone(has_caught_up),
-            clock: self.clock.clone(),
-            peer_memory: Arc::clone(&peer_memory),
-            full_disks: full_disks_sender,
-            offered_version: self.config.cluster.protocol,
-            detector: FailureDetector::new(self.config.dead_after),
-            lag_detector: LagDetector::default(),
-            local_health: Arc::clone(&self.health),
-            peer_health,
-        };
-        task::spawn(prober.run());
-        let sync = ClockSync {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-            clock: self.clock.clone(),
-        };
-        task::spawn(sync.run());
-        AdmissionControl {
-            local_memory: Arc::clone(&self.health.memory),
-            peer_memory,
-            full_disks,
-        }
-    }
-
-    /// Spawns the consistency check. Returns the shards whose replicas differ.
-    fn spawn_consistency_check(&self, groups: &Arc<Groups>) -> watch::Receiver<BTreeSet<ShardId>> {
-        let (sender, diverged) = watch::channel(BTreeSet::new());
-        let check = ConsistencyCheck {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-            diverged: sender,
-        };
-        task::spawn(check.run());
-        diverged
-    }
-
-    fn spawn_automatic_recovery(&self, groups: &Arc<Groups>, router: Router) {
-        let recovery = AutomaticRecovery {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-            router,
-            mode: self.config.recovery,
-        };
-        task::spawn(recovery.run());
-    }
-
-    /// Spawns the loops that watch, retire and recover replicas.
-    fn spawn_replica_loops(&self, groups: &Arc<Groups>, factory: Arc<ReplicaFactory>) {
-        let watchdog = ReplicaWatchdog {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-        };
-        let retirement = ReplicaRetirement {
-            groups: Arc::clone(groups),
-            peers: Arc::clone(&self.peers),
-            lifecycle: Arc::clone(&self.lifecycle),
-            health: Arc::clone(&self.health),
-        };
-        let epoch_follower = EpochFollower {
-            groups: Arc::clone(groups),
-            factory,
-            lifecycle: Arc::clone(&self.lifecycle),
-            disk: self.disk.clone(),
-        };
-        task::spawn(watchdog.run());
-        task::spawn(retirement.run());
-        task::spawn(epoch_follower.run());
-    }
+    Ok((members_group, shards))
 }
 
 /// Writes the first membership, unless an earlier process has done so.

@@ -34,13 +34,14 @@
 //! | `disk` | the data directory |
 //! | `messages` | the requests between members, and their responses |
 //! | `health` | what the node knows of itself and of its peers, and the status |
+//! | `context.rs` | the state that all background loops share |
 //! | `requests` | the way of a read or write to its shard's leader, and into the log |
 //! | `event_log` | logs the cluster's events |
 //! | `reconciler` | moves each group's members towards the cluster map |
 //! | `membership` | joining, moving, upgrading and leaving; an operator's commands |
 //! | `recovery` | restarts groups that have lost their majority |
 //! | `resharding` | doubles the shards |
-//! | `supervision` | probes the peers, and watches this node's replicas from their catch-up to their retirement |
+//! | `supervision` | probes the peers, and looks after this node's replicas from their catch-up to their retirement |
 //!
 //! Tests: beside each module. `tests` has whole nodes in the situations of the manual, and
 //! `integration-tests/simulation/tests` under random faults.
@@ -78,6 +79,7 @@ use crate::{
 };
 
 mod config;
+mod context;
 mod disk;
 mod event_log;
 mod health;
@@ -114,19 +116,19 @@ pub use trandb_engine::ListQuery;
 pub use crate::recovery::RecoveredGroup;
 
 use disk::{AddressHistory, NodeDisk, StoredGroups};
-use health::{local_health::LocalHealth, standstill::Standstill};
+use health::local_health::LocalHealth;
 use lifecycle::{Lifecycle, Phase};
-use member::{Member, MemberBuilder};
+use member::Member;
 use membership::{
-    bootstrap_client::BootstrapClient,
     bootstrap_handler::BootstrapHandler,
     handover,
     join::{Joined, Joiner},
     relocation,
 };
-use memory::{LocalMemory, incoming_shards::IncomingShards};
+use memory::LocalMemory;
 use messages::{
     admin_command::AdminCommand,
+    bootstrap_client::BootstrapClient,
     peer_request::{self, PeerRequest},
 };
 use replicas::groups::Groups;
@@ -201,23 +203,12 @@ impl Node {
                 AddressHistory::new(config.info.peer_addr.clone()),
             ),
         };
+        let journal = disk.as_ref().map(|disk| Arc::clone(disk.journal()));
+        let memory = LocalMemory::new(Arc::clone(&config.settings.ceiling), config.memory_limit);
         let node = Self {
             peers: Arc::new(peers),
             clock: Clock::unset(),
-            health: Arc::new(LocalHealth {
-                suspects: tokio::sync::watch::Sender::default(),
-                lagging: tokio::sync::watch::Sender::default(),
-                transfers: tokio::sync::watch::Sender::default(),
-                other_sides: tokio::sync::watch::Sender::default(),
-                traffic: OnceLock::new(),
-                journal: disk.as_ref().map(|disk| Arc::clone(disk.journal())),
-                memory: Arc::new(LocalMemory::new(
-                    Arc::clone(&config.settings.ceiling),
-                    config.memory_limit,
-                )),
-                incoming: IncomingShards::default(),
-                resharding: Standstill::default(),
-            }),
+            health: Arc::new(LocalHealth::new(journal, memory)),
             lifecycle: Arc::new(Lifecycle::new()),
             disk: disk.clone(),
             member: Arc::default(),
@@ -321,18 +312,9 @@ impl Node {
                 Err(reason) => return self.lifecycle.request_exit(reason),
             }
         }
-        let builder = MemberBuilder {
-            config,
-            client,
-            peers: self.peers,
-            lifecycle: Arc::clone(&self.lifecycle),
-            clock: self.clock,
-            health: self.health,
-            disk: self.disk,
-            newest_map,
-            history,
-        };
-        let member = match builder.start(plan, node, stored).await {
+        let started =
+            self.start_member((config, client), (plan, node), stored, newest_map, history);
+        let member = match started.await {
             Ok(member) => member,
             Err(error) => {
                 tracing::error!(%error, "cannot take part in the cluster");
@@ -579,7 +561,7 @@ impl Node {
         may_start_empty: &[ShardId],
         deadline: Instant,
     ) -> Result<Vec<RecoveredGroup>, AdminError> {
-        let recovery = Arc::clone(&self.member.get().ok_or(AdminError::NotMember)?.recovery);
+        let recovery = Arc::clone(&self.member.get().ok_or(AdminError::NotMember)?.context);
         // On a task of its own, the recovery outlasts a caller that is dropped.
         let recovered = task::spawn_boxed(Box::pin(recovery.recover(
             dead.into(),
@@ -599,8 +581,8 @@ impl Node {
         dead: &[String],
         may_start_empty: &[ShardId],
     ) -> Result<RecoveryPlan, AdminError> {
-        let recovery = &self.member.get().ok_or(AdminError::NotMember)?.recovery;
-        let plan = recovery.plan(dead, may_start_empty).await?;
+        let recovery = &self.member.get().ok_or(AdminError::NotMember)?.context;
+        let plan = recovery.plan_recovery(dead, may_start_empty).await?;
         Ok(plan.map(|it| it.overview).unwrap_or_default())
     }
 

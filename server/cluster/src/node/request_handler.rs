@@ -13,7 +13,7 @@ use trandb_database::protocol::SUCCESSORS;
 use trandb_trace::Recorder;
 
 use super::{
-    health::{consistency::fingerprints, summaries::replica_reports},
+    health::summaries::replica_reports,
     member::Member,
     membership::{bootstrap_handler::BootstrapHandler, relocation::accept_address},
     messages::{
@@ -27,7 +27,7 @@ use super::{
         local_replicas::LocalReplicas,
         read_index::{Confirmation, confirm_claims},
     },
-    supervision::retirement::check_membership,
+    supervision::{consistency::fingerprints, retirement::check_membership},
 };
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
@@ -71,7 +71,7 @@ impl RequestHandler {
     async fn handle_bootstrap(&self, body: &[u8]) -> Result<Bytes, Refusal> {
         let response = match (decode(body).ok_or(Refusal::Malformed)?, self.member.get()) {
             (BootstrapRequest::Recovery(step), Some(member)) => {
-                BootstrapResponse::Report(Box::new(member.recovery.handle(step).await))
+                BootstrapResponse::Report(Box::new(member.context.take_recovery_step(step).await))
             }
             (request, member) => {
                 (self.bootstrap.handle(member.map(|it| &*it.groups), request)).await
@@ -183,7 +183,7 @@ async fn handle_peer_request(
 async fn announce(member: &Member, command: MapCommand) -> Result<Bytes, Refusal> {
     if let MapCommand::Return { node, info } | MapCommand::Announce(node, _, Some(info)) = &command
     {
-        accept_address(&member.recovery.client, &member.groups, *node, info).await?;
+        accept_address(&member.context.client, &member.groups, *node, info).await?;
     }
     Ok(encode(
         &member.groups.propose_map_change(command).await.is_ok(),

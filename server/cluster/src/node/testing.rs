@@ -100,7 +100,7 @@ impl Node {
         let member = self.member.get().expect("a member");
         let me = member.groups.me();
         let freeze = RecoveryRequest::Freeze(me.cluster, me.node);
-        assert!(member.recovery.handle(freeze).await.is_frozen);
+        assert!(member.context.take_recovery_step(freeze).await.is_frozen);
     }
 
     /// Asks the map to record a second shard that was seen in this epoch of the cluster. Without an epoch it sends the

@@ -7,10 +7,10 @@
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
-    sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
 
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::{
@@ -72,24 +72,15 @@ impl Entries {
 }
 
 impl AddressBook {
-    /// No code panics while it holds the lock, so poisoning can be ignored.
-    fn read(&self) -> RwLockReadGuard<'_, Entries> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Entries> {
-        self.0.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the current address of the node of `to`, or `None` if it must not be called.
     pub(crate) fn locate(&self, to: &Address) -> Option<Address> {
-        self.read().locate(to).map(Cow::into_owned)
+        self.0.read().locate(to).map(Cow::into_owned)
     }
 
     /// Returns the address for a call to `to`, if that call is permitted.
     pub(super) fn route<'a>(&self, to: &'a Address) -> Result<Cow<'a, Address>, TransportError> {
         let unreachable = |cause: &str| TransportError::Unreachable(cause.to_owned());
-        let entries = self.read();
+        let entries = self.0.read();
         let is_barred = |permitted: &BTreeSet<NodeId>| !permitted.contains(&to.node);
         if to.node != NodeId::NONE && entries.permitted.as_ref().is_some_and(is_barred) {
             return Err(unreachable("it has not accepted this node's address"));
@@ -101,12 +92,12 @@ impl AddressBook {
 
     /// The name of a node in the cluster map.
     pub(super) fn name(&self, node: NodeId) -> Option<String> {
-        Some(self.read().listed.get(&node)?.name.clone())
+        Some(self.0.read().listed.get(&node)?.name.clone())
     }
 
     /// Replaces the nodes of the cluster map. A changed address ends the announcement of its node.
     pub(crate) fn set_listed(&self, listed: BTreeMap<NodeId, Listing>, barred: BTreeSet<NodeId>) {
-        let mut entries = self.write();
+        let mut entries = self.0.write();
         entries.barred = barred;
         let before = std::mem::replace(&mut entries.listed, listed);
         for (node, old) in before {
@@ -119,12 +110,12 @@ impl AddressBook {
 
     /// Whether the address of `node` comes from an announcement.
     pub(crate) fn is_announced(&self, node: NodeId) -> bool {
-        self.read().announced(node).is_some()
+        self.0.read().announced(node).is_some()
     }
 
     /// Accepts the address that a node has announced.
     pub(crate) fn accept(&self, Address { node, addr }: Address) {
-        let (mut entries, now) = (self.write(), Instant::now());
+        let (mut entries, now) = (self.0.write(), Instant::now());
         entries.announced.retain(|_, (_, end)| now < *end);
         if (entries.left_behind.get(&node)).is_some_and(|left_behind| left_behind.contains(&addr)) {
             entries.left_behind.remove(&node);
@@ -136,7 +127,7 @@ impl AddressBook {
 
     /// Adds addresses that must not be called.
     pub(crate) fn leave_behind(&self, addresses: BTreeSet<(NodeId, String)>) {
-        let left_behind = &mut self.write().left_behind;
+        let left_behind = &mut self.0.write().left_behind;
         for (node, addr) in addresses {
             left_behind.entry(node).or_default().insert(addr);
         }
@@ -144,12 +135,12 @@ impl AddressBook {
 
     /// Permits calls to these nodes only, beside bootstrap requests.
     pub(crate) fn permit_only(&self, nodes: BTreeSet<NodeId>) {
-        self.write().permitted = Some(nodes);
+        self.0.write().permitted = Some(nodes);
     }
 
     /// Permits calls to all nodes.
     pub(crate) fn permit_all(&self) {
-        self.write().permitted = None;
+        self.0.write().permitted = None;
     }
 }
 

@@ -16,7 +16,9 @@
 //! The handshake authenticates no node: a peer that knows the cluster's id can claim to be any other node.
 //! Mutual TLS or a private network must keep strangers away.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use super::frame::{Hello, VERSION};
 use crate::{
@@ -52,12 +54,12 @@ impl Identity {
 
     /// Changes the identity. The connections of an earlier identity close at their next request.
     pub fn assign(&self, member: MemberId, timeline: TimelineId) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = (member, timeline);
+        *self.0.write() = (member, timeline);
     }
 
     /// The current identity; the default value if there is none.
     pub fn get(&self) -> (MemberId, TimelineId) {
-        *self.0.read().unwrap_or_else(PoisonError::into_inner)
+        *self.0.read()
     }
 }
 

@@ -19,11 +19,12 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -85,9 +86,8 @@ impl IpHints {
         })
     }
 
-    /// Ignores poisoning: no code panics while it holds the lock.
     fn unexpired(&self, now: Instant) -> MutexGuard<'_, Hints> {
-        let mut hints = self.hints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hints = self.hints.lock();
         hints.retain(|_, hint| now < hint.end);
         hints
     }

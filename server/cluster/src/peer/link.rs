@@ -25,11 +25,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use backon::{BackoffBuilder as _, ExponentialBuilder};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     io::{AsyncRead, ReadHalf, WriteHalf, split},
     sync::{Notify, oneshot},
@@ -127,9 +128,8 @@ impl Link {
         }
     }
 
-    /// No code panics while it holds the lock, so poisoning can be ignored.
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// See [`Transport::has_hung_up`](crate::transport::Transport::has_hung_up).

@@ -3,10 +3,11 @@
 use std::{
     net::{IpAddr, SocketAddr},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     io::{AsyncRead, split},
     sync::{Notify, watch},
@@ -342,9 +343,8 @@ struct ResponseQueueState {
 }
 
 impl ResponseQueue {
-    /// No code panics while it holds the lock, so poisoning can be ignored.
     fn state(&self) -> MutexGuard<'_, ResponseQueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn push(&self, call: u64, message: Message) {

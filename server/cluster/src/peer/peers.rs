@@ -1,11 +1,9 @@
 //! The client side of the connections to other nodes.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::{
     task::JoinSet,
     time::{Instant, timeout_at},
@@ -109,7 +107,7 @@ impl Peers {
     /// Calls that are still unanswered fail with [`TransportError::Disconnected`].
     pub async fn shut_down(&self, deadline: Instant) {
         let (links, mut carriers) = {
-            let mut links = self.links();
+            let mut links = self.links.lock();
             links.shutting_down = true;
             (
                 std::mem::take(&mut links.by_address),
@@ -125,14 +123,9 @@ impl Peers {
         carriers.shutdown().await;
     }
 
-    /// No code panics while it holds the lock, so poisoning can be ignored.
-    fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn link_to(&self, node: &Address) -> Option<Arc<Link>> {
         let address = self.addresses.route(node).ok()?;
-        self.links().by_address.get(&address).cloned()
+        self.links.lock().by_address.get(&address).cloned()
     }
 
     fn begin(
@@ -145,7 +138,7 @@ impl Peers {
         if bytes > PEER_BODY_BYTES_MAX {
             return Err(TransportError::TooLarge { bytes });
         }
-        let mut links = self.links();
+        let mut links = self.links.lock();
         if links.shutting_down {
             return Err(TransportError::ShuttingDown);
         }

@@ -184,7 +184,7 @@ impl<S: StateMachine> RaftGroup<S> {
     /// The settings are invalid.
     pub async fn restart_as_sole_voter<T: Transport>(
         &self,
-        restart: Restart,
+        epoch: Epoch,
         me: String,
         mut newer: Option<S>,
         lifecycle: &impl StateLifecycle<S>,
@@ -205,9 +205,9 @@ impl<S: StateMachine> RaftGroup<S> {
                 let mut snapshot = state.begin_snapshot();
                 state.next_chunk(&mut snapshot, usize::MAX)
             });
-            store.recover_replica(restart, me.clone(), chunk);
+            store.recover_replica(epoch, me.clone(), chunk);
         }
-        let replica = stopped.take_over(restart, me, newer, lifecycle);
+        let replica = stopped.take_over(Restart::in_epoch(epoch), me, newer, lifecycle);
         let permits = self.inner.snapshot_permits.clone();
         Self::start_from(replica, store, transport, permits, settings).await
     }

@@ -1,7 +1,8 @@
 //! Loads a node from its data directory.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trandb_engine::{Layout, ShardId};
 use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, OpenError, Recovery, StreamId};
 

@@ -3,11 +3,9 @@
 //! Each group has the stream of its id in the journal. The stream of [`GroupId::NODE`] has no records:
 //! its snapshot file is the [`NodeFile`].
 
-use std::{
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{io, sync::Arc};
 
+use parking_lot::Mutex;
 use trandb_engine::ShardId;
 use trandb_storage::{Journal, SnapshotError};
 
@@ -78,21 +76,16 @@ impl NodeDisk {
 
     /// The epoch of `shard` in the [fetched map](Self::store_fetched_map).
     pub(super) fn fetched_epoch(&self, shard: ShardId) -> Option<Epoch> {
-        Some(self.file().fetched_map.as_ref()?.shard_epoch(shard))
+        Some(self.file.lock().fetched_map.as_ref()?.shard_epoch(shard))
     }
 
     fn change_file(&self, change: impl FnOnce(&mut NodeFile)) -> Result<(), SnapshotError> {
-        let mut file = self.file();
+        let mut file = self.file.lock();
         let mut changed = file.clone();
         change(&mut changed);
         changed.write(&self.journal)?;
         *file = changed;
         Ok(())
-    }
-
-    /// Ignores poisoning: the content changes in one step.
-    fn file(&self) -> MutexGuard<'_, NodeFile> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps the node from starting at `addr` again. It would take over as soon as its original is down, and

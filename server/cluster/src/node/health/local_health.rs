@@ -42,6 +42,20 @@ pub(crate) struct LocalHealth {
 }
 
 impl LocalHealth {
+    pub(crate) fn new(journal: Option<Arc<Journal>>, memory: LocalMemory) -> Self {
+        Self {
+            journal,
+            memory: Arc::new(memory),
+            incoming: IncomingShards::default(),
+            resharding: Standstill::default(),
+            suspects: watch::Sender::default(),
+            lagging: watch::Sender::default(),
+            transfers: watch::Sender::default(),
+            other_sides: watch::Sender::default(),
+            traffic: OnceLock::new(),
+        }
+    }
+
     /// The condition of the disk. A node without one counts as healthy.
     pub(crate) fn disk(&self) -> DiskCondition {
         match self.journal.as_ref().map(|journal| journal.disk_state()) {

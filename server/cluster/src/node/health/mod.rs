@@ -2,8 +2,6 @@
 //!
 //! The [prober](super::supervision::prober) collects it, and [`status`] shows it.
 
-pub(super) mod clock_sync;
-pub(super) mod consistency;
 pub(super) mod failure_detector;
 pub(super) mod lag_detector;
 pub(super) mod liveness;

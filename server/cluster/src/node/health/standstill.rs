@@ -1,10 +1,8 @@
 //! Notices a split that does not advance, at the node that drives it.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::node_health::SplitObstacle;
@@ -17,19 +15,15 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) struct Standstill(Mutex<Option<(SplitObstacle, Instant)>>);
 
 impl Standstill {
-    fn state(&self) -> MutexGuard<'_, Option<(SplitObstacle, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn meet(&self, obstacle: SplitObstacle) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let since = state.take().map_or_else(Instant::now, |(_, since)| since);
         *state = Some((obstacle, since));
     }
 
     /// Records that the child has taken a page. That is no progress if each run fails at a later step.
     pub(crate) fn copy_page(&self) {
-        self.state().take_if(|(obstacle, _)| {
+        self.0.lock().take_if(|(obstacle, _)| {
             !matches!(
                 obstacle,
                 SplitObstacle::NoRoom(_) | SplitObstacle::Locked(_)
@@ -39,12 +33,12 @@ impl Standstill {
 
     /// Records that the split has advanced, or that this node drives none.
     pub(crate) fn end(&self) {
-        *self.state() = None;
+        *self.0.lock() = None;
     }
 
     /// The obstacle, once it has lasted.
     pub(crate) fn obstacle(&self) -> Option<SplitObstacle> {
-        let (obstacle, since) = self.state().clone()?;
+        let (obstacle, since) = self.0.lock().clone()?;
         (since.elapsed() >= PATIENCE).then_some(obstacle)
     }
 }

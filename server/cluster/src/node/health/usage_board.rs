@@ -2,10 +2,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trandb_database::{task, usage::UsageReport};
 
@@ -36,21 +37,17 @@ struct Reports {
 }
 
 impl UsageBoard {
-    fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn publish(&self, report: UsageReport) {
-        self.reports().own = report;
+        self.0.lock().own = report;
     }
 
     pub(crate) fn own(&self) -> UsageReport {
-        self.reports().own.clone()
+        self.0.lock().own.clone()
     }
 
     /// The reports of other nodes that have not expired.
     pub(crate) fn of_peers(&self) -> Vec<UsageReport> {
-        let reports = &mut self.reports().of_peers;
+        let reports = &mut self.0.lock().of_peers;
         reports.retain(|_, (arrival, _)| arrival.elapsed() < REPORT_LIFETIME);
         reports.values().map(|(_, report)| report.clone()).collect()
     }
@@ -58,13 +55,13 @@ impl UsageBoard {
     /// Asks each other node for its report, in the background.
     pub(crate) fn refresh(&self, groups: &Groups, peers: &Arc<Peers>) {
         let mut nodes = groups.other_nodes();
-        nodes.retain(|to| self.reports().asked.insert(to.node));
+        nodes.retain(|to| self.0.lock().asked.insert(to.node));
         for to in nodes {
             let (board, peers) = (self.clone(), Arc::clone(peers));
             task::spawn(async move {
                 let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
                 let report = peer_request::send(&peers, &to, &PeerRequest::Usage, deadline).await;
-                let mut reports = board.reports();
+                let mut reports = board.0.lock();
                 reports.asked.remove(&to.node);
                 if let Some(report) = report {
                     reports.of_peers.insert(to.node, (Instant::now(), report));

@@ -8,15 +8,16 @@ use trandb_database::{
     protocol::{ProtocolVersion, SUCCESSORS},
 };
 
-use super::{
-    bootstrap_client::BootstrapClient, relocation::record_left_behind, upgrade::reported_version,
-};
+use super::{relocation::record_left_behind, upgrade::reported_version};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
     group::ProposeError,
     ids::ClusterId,
-    node::{health::local_health::LocalHealth, replicas::groups::Groups},
+    node::{
+        health::local_health::LocalHealth, messages::bootstrap_client::BootstrapClient,
+        replicas::groups::Groups,
+    },
     node_health::NodeHealth,
 };
 

@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use trandb_database::clock::Clock;
 
 use super::{
-    bootstrap_client::{BootstrapClient, member_health},
     join_progress::{JoinProgress, Responses},
     upgrade,
 };
@@ -24,6 +23,7 @@ use crate::{
     node::{
         config::Config,
         lifecycle::{ExitReason, Lifecycle},
+        messages::bootstrap_client::{BootstrapClient, member_health},
     },
     peer::MemberId,
     timeline::TimelineId,

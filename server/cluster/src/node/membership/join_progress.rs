@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::bootstrap::{BootstrapResponse, JOIN_ONLY, UnjoinedNode, discovered_clusters};
-
-use super::bootstrap_client::BootstrapClient;
+use crate::{
+    bootstrap::{BootstrapResponse, JOIN_ONLY, UnjoinedNode, discovered_clusters},
+    node::messages::bootstrap_client::BootstrapClient,
+};
 
 /// Time between two log lines that say what a node without a cluster waits for.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,7 +1,6 @@
 //! How a node joins its cluster, moves, upgrades and leaves, and the commands by which an operator changes the members.
 
 pub(super) mod admin;
-pub(super) mod bootstrap_client;
 pub(super) mod bootstrap_handler;
 pub(super) mod departures;
 pub(super) mod eviction;

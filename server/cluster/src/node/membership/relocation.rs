@@ -22,58 +22,54 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 use trandb_database::protocol::SUCCESSORS;
 
-use super::{bootstrap_client::BootstrapClient, handover::announcement};
+use super::handover::announcement;
 use crate::{
     cluster_map::{ClusterMap, MapCommand, NodeInfo},
     ids::NodeId,
     limits::{MEMBERS_PROPOSE_TIMEOUT, PEER_REQUEST_TIMEOUT},
     node::{
+        context::Context,
         disk::{AddressHistory, NodeDisk},
-        lifecycle::{ExitReason, Lifecycle},
+        lifecycle::ExitReason,
+        messages::bootstrap_client::BootstrapClient,
         names::node_name,
         replicas::groups::Groups,
     },
-    peer::{AddressBook, Peers},
+    peer::AddressBook,
     transport::{Address, Refusal, TransportError},
 };
 
 /// Time between two checks of this node's address in the map, and between two announcements.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Keeps this node's address in the cluster map, until the node stops or turns out to be a copy.
-pub(crate) struct Relocation {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) client: Arc<BootstrapClient>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) disk: Arc<NodeDisk>,
-    pub(crate) seeds: Vec<String>,
-    pub(crate) history: AddressHistory,
-}
-
-impl Relocation {
-    pub(crate) async fn run(self) {
-        let Some(reason) = self.keep_address_listed().await else {
+impl Context {
+    /// Keeps this node's address in the cluster map, until the node stops or turns out to be a copy.
+    pub(in crate::node) async fn relocate(
+        self: Arc<Self>,
+        disk: Arc<NodeDisk>,
+        history: AddressHistory,
+    ) {
+        let Some(reason) = self.keep_address_listed(&history).await else {
             return;
         };
         // Stop calling peers. Otherwise this process's shutdown would mark the other process as `LEFT`.
         self.peers.addresses().permit_only(BTreeSet::new());
         if reason == ExitReason::Copy {
-            self.disk.mark_as_copy(&self.groups.info.peer_addr);
+            disk.mark_as_copy(&self.groups.info.peer_addr);
         }
         self.lifecycle.request_exit(reason);
     }
 
     /// Returns why the node must exit, or `None` when it stops.
-    async fn keep_address_listed(&self) -> Option<ExitReason> {
+    async fn keep_address_listed(&self, history: &AddressHistory) -> Option<ExitReason> {
         let (groups, book) = (&self.groups, self.peers.addresses());
         let mut accepted_by = BTreeSet::new();
         loop {
-            if groups.map(|map| has_moved_on(map, groups.node, &self.history)) {
+            if groups.map(|map| has_moved_on(map, groups.node, history)) {
                 return Some(ExitReason::MovedOn);
             }
             let is_listed = |map: &ClusterMap| {
-                self.history.listed(map, groups.node) == groups.info.peer_addr
+                history.listed(map, groups.node) == groups.info.peer_addr
                     && !map.barred_nodes().contains(&groups.node)
             };
             if groups.map(is_listed) {
@@ -98,7 +94,8 @@ impl Relocation {
         let (info, book) = (&self.groups.info, self.peers.addresses());
         let known = self.groups.other_nodes().into_iter();
         let known = known.filter_map(|to| Some(book.locate(&to)?.addr));
-        let mut addresses: BTreeSet<String> = known.chain(self.seeds.iter().cloned()).collect();
+        let mut addresses: BTreeSet<String> =
+            known.chain(self.config.seeds.iter().cloned()).collect();
         addresses.remove(&info.peer_addr);
         let (command, request) = announcement(&self.groups, Some(info.clone()));
         let calls = addresses.into_iter().map(async |addr| {

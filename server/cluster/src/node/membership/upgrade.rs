@@ -13,11 +13,15 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
 
-use super::bootstrap_client::{BootstrapClient, member_health};
 use crate::{
     cluster_map::{ClusterMap, MapCommand},
     ids::NodeId,
-    node::{health::summaries::Holdings, lifecycle::ExitReason, replicas::groups::Groups},
+    node::{
+        health::summaries::Holdings,
+        lifecycle::ExitReason,
+        messages::bootstrap_client::{BootstrapClient, member_health},
+        replicas::groups::Groups,
+    },
     node_health::NodeHealth,
     peer::Peers,
 };

@@ -5,11 +5,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
+
+use parking_lot::Mutex;
 
 use crate::ids::NodeId;
 
@@ -48,10 +47,6 @@ impl Default for Headrooms {
 }
 
 impl Headrooms {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Headroom>> {
-        self.by_node.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records one round of probes, before which this node held `stored` bytes. A peer that `is_late` keeps its report.
     pub(crate) fn update(
         &self,
@@ -59,7 +54,7 @@ impl Headrooms {
         stored: u64,
         is_late: impl Fn(NodeId) -> bool,
     ) {
-        let mut all = self.lock();
+        let mut all = self.by_node.lock();
         all.retain(|node, _| is_late(*node));
         all.extend(reports.map(|(node, reported)| (node, Headroom { reported, stored })));
         let least = |field: fn(&Headroom) -> u64| all.values().map(field).min().unwrap_or(u64::MAX);
@@ -75,6 +70,6 @@ impl Headrooms {
 
     /// The headroom of each peer.
     pub(crate) fn all(&self) -> BTreeMap<NodeId, Headroom> {
-        self.lock().clone()
+        self.by_node.lock().clone()
     }
 }

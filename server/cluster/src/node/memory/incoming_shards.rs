@@ -4,12 +4,9 @@
 //! node to reserve the shard's size. A node without that much memory declines, and the shard stays short
 //! of a replica. Reserved memory counts as used, so that writes do not take it.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trandb_engine::ShardId;
 
@@ -37,11 +34,6 @@ struct Request {
 }
 
 impl IncomingShards {
-    /// Ignores poisoning: no code panics while it holds the lock.
-    fn requests(&self) -> MutexGuard<'_, BTreeMap<ShardId, Request>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Reserves memory for a shard of `bytes`, and returns whether there was enough. A reservation that
     /// exists is always renewed. `held` returns the bytes that this node has of a shard already.
     pub(crate) fn reserve(
@@ -50,7 +42,7 @@ impl IncomingShards {
         memory: &LocalMemory,
         held: impl Fn(ShardId) -> u64,
     ) -> bool {
-        let mut requests = self.requests();
+        let mut requests = self.0.lock();
         update_memory(&mut requests, memory, &held);
         let usage = memory.usage();
         let needed = usage.used + bytes.saturating_sub(held(shard));
@@ -72,12 +64,12 @@ impl IncomingShards {
 
     /// Releases the reservations of the data that has arrived, and those that were not renewed.
     pub(crate) fn release(&self, memory: &LocalMemory, held: impl Fn(ShardId) -> u64) {
-        update_memory(&mut self.requests(), memory, held);
+        update_memory(&mut self.0.lock(), memory, held);
     }
 
     /// The shards that this node has declined lately.
     pub(crate) fn declined(&self) -> Vec<ShardId> {
-        let requests = self.requests();
+        let requests = self.0.lock();
         let declined = requests.iter().filter(|(_, request)| !request.is_granted);
         declined.map(|(shard, _)| *shard).collect()
     }

@@ -6,11 +6,12 @@ pub(super) mod incoming_shards;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use parking_lot::Mutex;
 use trandb_database::{ceiling::Ceiling, memory::MemoryBudget};
 
 use self::headroom::Headrooms;
@@ -80,8 +81,7 @@ impl PeerMemory {
         reports: impl Iterator<Item = (NodeId, Option<MemoryUsage>)>,
         suspects: &BTreeSet<NodeId>,
     ) {
-        // No code panics while it holds the lock.
-        let mut all = self.by_node.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_node.lock();
         let before = std::mem::take(&mut *all);
         all.extend(reports.filter_map(|(node, report)| {
             let earlier = before.get(&node).filter(|_| !suspects.contains(&node));
@@ -98,20 +98,14 @@ impl PeerMemory {
         growth: u64,
         is_voter: impl Fn(NodeId) -> bool,
     ) -> Option<MemoryUsage> {
-        let all = self.by_node.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.by_node.lock();
         let mut full = all.iter().filter(|(_, memory)| growth > memory.available());
         full.find_map(|(node, memory)| is_voter(*node).then_some(*memory))
     }
 
-    fn full_outcomes(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.full_outcomes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the peers whose budgets for outcomes were full in the last round of probes.
     pub(crate) fn set_full_outcomes(&self, peers: BTreeSet<NodeId>) {
-        *self.full_outcomes() = peers;
+        *self.full_outcomes.lock() = peers;
     }
 
     /// Returns the memory of a peer whose budget for outcomes is full, among those that satisfy `is_voter`.
@@ -120,7 +114,8 @@ impl PeerMemory {
         is_voter: impl Fn(NodeId) -> bool,
     ) -> Option<MemoryUsage> {
         let peer = self
-            .full_outcomes()
+            .full_outcomes
+            .lock()
             .iter()
             .copied()
             .find(|peer| is_voter(*peer))?;
@@ -129,10 +124,7 @@ impl PeerMemory {
 
     /// The last reports of the peers that answer.
     pub(crate) fn all(&self) -> BTreeMap<NodeId, MemoryUsage> {
-        self.by_node
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.by_node.lock().clone()
     }
 
     /// The smallest free memory of any peer. Most commands need no more than this check.

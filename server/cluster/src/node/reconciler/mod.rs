@@ -12,15 +12,12 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use tokio::{
-    sync::{Semaphore, watch},
-    time::Instant,
-};
+use tokio::time::Instant;
 use trandb_database::task;
 
 use super::{
-    health::{local_health::LocalHealth, peer_health::PeerHealth},
-    lifecycle::Lifecycle,
+    context::Context,
+    health::peer_health::PeerHealth,
     messages::peer_request::{self, PeerRequest},
     replicas::groups::Groups,
 };
@@ -29,7 +26,6 @@ use crate::{
     ids::{GroupId, NodeId},
     limits::MEMBERSHIP_CHANGE_TIMEOUT,
     node_health::{DiskCondition, Transfer},
-    peer::Peers,
     transport::Address,
 };
 
@@ -57,33 +53,21 @@ const TRANSFER_DELAY: Duration = Duration::from_secs(3);
 /// node with a bad disk cannot be elected.
 const ABDICATION_DELAY: Duration = Duration::from_millis(1_500);
 
-/// Changes the membership of the groups that this node leads, until the node stops.
-pub(super) struct Reconciler {
-    pub(super) groups: Arc<Groups>,
-    pub(super) lifecycle: Arc<Lifecycle>,
-    pub(super) peers: Arc<Peers>,
-    pub(super) local_health: Arc<LocalHealth>,
-    pub(super) peer_health: watch::Receiver<PeerHealth>,
-    /// Limits how many groups change at the same time.
-    pub(super) change_permits: Semaphore,
-}
-
-impl Reconciler {
+impl Context {
     /// Spawns a task for the members group and one for each shard.
-    pub(super) fn spawn(self) {
-        let reconciler = Arc::new(self);
+    pub(super) fn spawn_reconcilers(self: Arc<Self>) {
         let members_group = |groups: &Groups| groups.members_group.current_replica();
-        task::spawn(Arc::clone(&reconciler).run(GroupId::MEMBERS, members_group));
-        task::spawn(reconciler.run_shards());
+        task::spawn(Arc::clone(&self).reconcile(GroupId::MEMBERS, members_group));
+        task::spawn(self.reconcile_shards());
     }
 
     /// Spawns a task for each shard, also for those that splits add.
-    async fn run_shards(self: Arc<Self>) {
+    async fn reconcile_shards(self: Arc<Self>) {
         let mut spawned = 0;
         loop {
             for (shard, _) in self.groups.shards().skip(spawned) {
                 let replica = move |groups: &Groups| groups.replica(shard);
-                task::spawn(Arc::clone(&self).run(GroupId::of_shard(shard), replica));
+                task::spawn(Arc::clone(&self).reconcile(GroupId::of_shard(shard), replica));
                 spawned += 1;
             }
             if !self.lifecycle.next_round(NEW_SHARDS_INTERVAL).await {
@@ -92,7 +76,7 @@ impl Reconciler {
         }
     }
 
-    async fn run<S: StateMachine>(
+    async fn reconcile<S: StateMachine>(
         self: Arc<Self>,
         group: GroupId,
         replica: impl Fn(&Groups) -> Option<RaftGroup<S>> + Send,
@@ -128,7 +112,7 @@ impl Reconciler {
             let Some(replica) = replica.filter(|_| is_due) else {
                 continue;
             };
-            let _permit = self.change_permits.acquire().await;
+            let _permit = self.membership_changes.acquire().await;
             // The permit may have taken long, so decide again.
             if let Some(step) = self.next_step(group, &replica) {
                 let heir = match step {
@@ -171,7 +155,7 @@ impl Reconciler {
                 })
         };
         let transfer = backoff.observe(should_lead, leader, Instant::now());
-        self.local_health.transfers.send_modify(|transfers| {
+        self.health.transfers.send_modify(|transfers| {
             transfers.remove(&group);
             transfers.extend(transfer.map(|transfer| (group, transfer)));
         });
@@ -200,7 +184,7 @@ impl Reconciler {
         let voter_sets = || status.membership.voters.iter();
         let could_win = |node| !voter_sets().any(|voters| peers.lacks_majority(node, voters));
         let is_unreachable = voter_sets().any(|voters| peers.is_unreachable(status.node, voters));
-        if (is_unreachable || self.local_health.disk() != DiskCondition::Healthy)
+        if (is_unreachable || self.health.disk() != DiskCondition::Healthy)
             && let Some(to) = status.next_leader(|node| {
                 !avoided.contains(&node) && status.can_lead(node) && could_win(node)
             })
@@ -234,7 +218,7 @@ impl Reconciler {
         group: GroupId,
         is_such: impl Fn(&Transfer) -> bool,
     ) -> bool {
-        let own = self.local_health.transfers.borrow();
+        let own = self.health.transfers.borrow();
         let all = peers
             .reports
             .values()

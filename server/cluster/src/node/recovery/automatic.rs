@@ -14,10 +14,9 @@ use crate::{
     group::ReplicaId,
     ids::{GroupId, NodeId},
     node::{
-        config::RecoveryMode, health::summaries::Holdings, lifecycle::Lifecycle, names::group_list,
-        replicas::groups::Groups, requests::router::Router,
+        config::RecoveryMode, context::Context, health::summaries::Holdings, names::group_list,
+        requests::router::Router,
     },
-    peer::Peers,
     recovery::quorum_loss::{
         Summaries, find_unaccounted, has_lost_quorum, has_majority, most_complete,
     },
@@ -26,36 +25,28 @@ use crate::{
 /// Time between two checks for shards that lost their quorum.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Recovers shards without an operator, if this node leads the members group and the mode allows it.
-pub(in crate::node) struct AutomaticRecovery {
-    pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) peers: Arc<Peers>,
-    pub(in crate::node) lifecycle: Arc<Lifecycle>,
-    pub(in crate::node) router: Router,
-    pub(in crate::node) mode: RecoveryMode,
-}
-
-impl AutomaticRecovery {
-    pub(in crate::node) async fn run(self) {
+impl Context {
+    /// Recovers shards without an operator, if this node leads the members group and the mode allows it.
+    pub(in crate::node) async fn recover_automatically(self: Arc<Self>, router: Router) {
         let may_abstain = self.groups.members_group().store().is_some();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            let may_recover = self.mode != RecoveryMode::Manual || may_abstain;
+            let may_recover = self.config.recovery != RecoveryMode::Manual || may_abstain;
             if may_recover && !self.groups.is_paused() && self.groups.members_group().is_leader() {
-                self.recover_shards().await;
+                self.recover_shards(&router).await;
             }
         }
     }
 
-    async fn recover_shards(&self) {
+    async fn recover_shards(&self, router: &Router) {
         let (groups, mut recovered) = (&self.groups, Vec::new());
         let holdings = Holdings::collect(groups, &self.peers).await;
         for (shard, _) in groups.shards() {
             let summaries = holdings.of_group(GroupId::of_shard(shard));
-            let planned = groups.map(|map| plan(self.mode, map, shard, &summaries));
+            let planned = groups.map(|map| plan(self.config.recovery, map, shard, &summaries));
             let Some((survivor, log)) = planned else {
                 continue;
             };
-            if summaries[&survivor].is_partial && !is_undecided(groups, &self.router, shard).await {
+            if summaries[&survivor].is_partial && !is_undecided(groups, router, shard).await {
                 continue;
             }
             // After an error the next round tries again.

@@ -11,14 +11,11 @@ use tokio::time::{Instant, sleep};
 use trandb_database::cluster_admin::AdminError;
 use trandb_engine::ShardId;
 
-use super::{
-    neighbors::{Neighbor, ask},
-    participant::Participant,
-};
+use super::neighbors::{Neighbor, ask};
 use crate::{
     cluster_map::{ClusterMap, Side, WholeMap},
     ids::{ClusterId, GroupId, NodeId},
-    node::health::summaries::Holdings,
+    node::{context::Context, health::summaries::Holdings},
     recovery::{Plan, RecoveredGroup, RecoveryRequest, Report},
 };
 
@@ -31,9 +28,9 @@ const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_millis(200);
 /// The nodes that answer: the address of each, and their reports.
 type Answers = (BTreeMap<NodeId, String>, BTreeMap<NodeId, Report>);
 
-impl Participant {
+impl Context {
     /// Plans a recovery, and changes nothing. Returns `None` if none is needed.
-    pub(in crate::node) async fn plan(
+    pub(in crate::node) async fn plan_recovery(
         self: &Arc<Self>,
         dead: &[String],
         may_start_empty: &[ShardId],
@@ -80,7 +77,7 @@ impl Participant {
 
     /// Finds all nodes of this side that answer. Each report may name further addresses.
     async fn find_nodes(self: &Arc<Self>) -> Result<Answers, AdminError> {
-        let own = self.handle(RecoveryRequest::Report).await;
+        let own = self.take_recovery_step(RecoveryRequest::Report).await;
         let (map, addr) = (own.map.0.clone(), own.info.peer_addr.clone());
         let mut asked = BTreeSet::from([addr.clone()]);
         let mut nodes = BTreeMap::from([(own.node, addr)]);
@@ -118,7 +115,7 @@ impl Participant {
             let request = request(node);
             async move {
                 if node == self.groups.node {
-                    return Some(self.handle(request).await);
+                    return Some(self.take_recovery_step(request).await);
                 }
                 let report = ask(&self.client, addr, request).await.ok();
                 report.filter(|it| it.node == node)
@@ -133,7 +130,7 @@ impl Participant {
 
     /// Whether this node serves, and each group of `map` has a leader in its epoch.
     async fn has_leaders(&self, map: &ClusterMap) -> bool {
-        let holdings = Holdings::collect(&self.groups, &self.client.peers).await;
+        let holdings = Holdings::collect(&self.groups, &self.peers).await;
         let is_led = |group, epoch| {
             holdings
                 .leader(group)

@@ -14,11 +14,9 @@ use crate::{
     group::{ChangeError, Group as _, RaftGroup, ReplicaId, StateMachine},
     ids::{Epoch, GroupId, NodeId},
     node::{
-        disk::NodeDisk,
-        lifecycle::Lifecycle,
+        context::Context,
         names::group_list,
         replicas::{
-            factory::ReplicaFactory,
             groups::Groups,
             replica::{Replica, delete_replica},
             slot::{Fence, ReplicaSlot},
@@ -32,16 +30,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two attempts to store a map.
 const STORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Follows the epochs of the cluster map, until the node stops.
-pub(in crate::node) struct EpochFollower {
-    pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) factory: Arc<ReplicaFactory>,
-    pub(in crate::node) lifecycle: Arc<Lifecycle>,
-    pub(in crate::node) disk: Option<Arc<NodeDisk>>,
-}
-
-impl EpochFollower {
-    pub(in crate::node) async fn run(self) {
+impl Context {
+    /// Follows the epochs of the cluster map, until the node stops.
+    pub(in crate::node) async fn follow_epochs(self: Arc<Self>) {
         let mut known = Vec::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             self.groups.follow_map();

@@ -37,6 +37,5 @@ mod undone_shards;
 pub(crate) use undone_shards::answer_for_undone_shard;
 
 pub(super) use self::{
-    automatic::AutomaticRecovery, epochs::EpochFollower, neighbors::check_restart,
-    participant::Participant, spares::may_delete_spare, undone_shards::is_undecided,
+    neighbors::check_restart, spares::may_delete_spare, undone_shards::is_undecided,
 };

@@ -13,18 +13,17 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::{sync::watch, time::Instant};
+use tokio::time::Instant;
 
-use super::participant::Participant;
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
     cluster_map::{ClusterMap, NodeInfo, Side, WholeMap},
     ids::{ClusterId, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        health::{local_health::LocalHealth, peer_health::PeerHealth},
+        context::Context,
         lifecycle::{ExitReason, Lifecycle},
-        membership::bootstrap_client::{BootstrapClient, send_over},
+        messages::bootstrap_client::{BootstrapClient, send_over},
     },
     recovery::{RecoveryRequest, Report},
     transport::{Refusal, TransportError},
@@ -199,19 +198,15 @@ pub(in crate::node) async fn check_restart(
     Ok(maps.max_by_key(ClusterMap::revision))
 }
 
-impl Participant {
+impl Context {
     /// Looks at the seeds and the members that answer no probes, until the node stops.
-    pub(in crate::node) async fn watch_neighbors(
-        self: Arc<Self>,
-        health: Arc<LocalHealth>,
-        peers: watch::Receiver<PeerHealth>,
-    ) {
+    pub(in crate::node) async fn watch_neighbors(self: Arc<Self>) {
         let groups = &self.groups;
         while self.lifecycle.next_round(ROUND_INTERVAL).await && !self.lifecycle.must_exit() {
             let nodes = groups.other_nodes().into_iter();
             let (up, silent): (Vec<_>, Vec<_>) = nodes
                 .filter_map(|to| groups.addresses.locate(&to))
-                .partition(|to| peers.borrow().reports.contains_key(&to.node));
+                .partition(|to| self.peer_health.borrow().reports.contains_key(&to.node));
             let mut addresses: Vec<_> = silent.into_iter().map(|to| to.addr).collect();
             addresses.extend(self.config.seeds.clone());
             addresses
@@ -221,13 +216,13 @@ impl Participant {
             let neighbors = Neighbor::find_all(&self.client, addresses).await;
             let has_majority = 2 * (up.len() + 1) > groups.map(|map| map.members().len());
             let others = self.meet(&neighbors, has_majority).await;
-            if !others.is_empty() && others != *health.other_sides.borrow() {
+            if !others.is_empty() && others != *self.health.other_sides.borrow() {
                 tracing::warn!(
                     nodes = others.join(", "),
                     "there are two clusters: these nodes were recovered apart from this one"
                 );
             }
-            health.other_sides.send_replace(others);
+            self.health.other_sides.send_replace(others);
         }
     }
 
@@ -238,7 +233,7 @@ impl Participant {
         let successors = || (neighbors.iter()).filter_map(|it| Some((it, it.as_successor(&own)?)));
         if let Some((_, (_, map))) = successors().find(|(_, (_, map))| self.is_admitted_by(map)) {
             let adopt = RecoveryRequest::Adopt(WholeMap(Box::new(map.clone())));
-            self.handle(adopt).await;
+            self.take_recovery_step(adopt).await;
             return Vec::new();
         }
         for (neighbor, (node, map)) in successors() {

@@ -2,7 +2,7 @@
 
 use std::{
     error::Error,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
 use trandb_database::task::run_blocking;
@@ -10,46 +10,36 @@ use trandb_database::task::run_blocking;
 use crate::{
     cluster_map::{ClusterMap, Side, WholeMap},
     group::{Group as _, StateMachine as _},
-    node::{
-        config::Config, health::summaries::replica_reports, lifecycle::Lifecycle,
-        membership::bootstrap_client::BootstrapClient, replicas::groups::Groups,
-    },
+    node::{context::Context, health::summaries::replica_reports},
     peer::MemberId,
     recovery::{RecoveryRequest, Report},
     timeline::TimelineId,
 };
 
-/// A member, as far as recoveries concern it.
-pub(in crate::node) struct Participant {
-    pub(in crate::node) config: Config,
-    pub(in crate::node) groups: Arc<Groups>,
-    pub(in crate::node) client: Arc<BootstrapClient>,
-    pub(in crate::node) lifecycle: Arc<Lifecycle>,
-    /// Held during a step.
-    pub(in crate::node) step: Mutex<()>,
-}
-
-impl Participant {
+impl Context {
     /// Takes the step of `request` if it applies, and reports the node's state afterwards.
-    pub(in crate::node) async fn handle(self: &Arc<Self>, request: RecoveryRequest) -> Report {
+    pub(in crate::node) async fn take_recovery_step(
+        self: &Arc<Self>,
+        request: RecoveryRequest,
+    ) -> Report {
         if request != RecoveryRequest::Report {
             // On a thread of its own, the step also outlasts a caller that is dropped.
             let this = Arc::clone(self);
-            if let Err(error) = run_blocking(move || this.take_step(request)).await {
+            if let Err(error) = run_blocking(move || this.store_step(request)).await {
                 tracing::error!(error, "cannot store a step of the recovery");
             }
         }
         self.report()
     }
 
-    fn take_step(&self, request: RecoveryRequest) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let _step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+    fn store_step(&self, request: RecoveryRequest) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let _step = self.recovery_step.lock();
         let (groups, client) = (&self.groups, &self.client);
         match request {
             RecoveryRequest::Freeze(cluster, node)
                 if groups.me() == (MemberId { cluster, node }) =>
             {
-                if let Some(disk) = &client.disk {
+                if let Some(disk) = &self.disk {
                     disk.mark_as_frozen(cluster)?;
                 }
                 self.leave_cluster();
@@ -60,13 +50,13 @@ impl Participant {
             RecoveryRequest::Adopt(WholeMap(map)) if self.is_admitted_by(&map) => {
                 let mut commitment = client.bootstrapper().commitment().ok_or("no member")?;
                 commitment.plan.cluster = map.cluster();
-                if let Some(disk) = &client.disk {
+                if let Some(disk) = &self.disk {
                     disk.store_commitment(Some(commitment.clone()), Some(&map))?;
                 }
                 client.bootstrapper().resume(commitment);
                 let timeline = map.timeline();
                 groups.keep_map(*map);
-                client.peers.identity().assign(groups.me(), timeline);
+                self.peers.identity().assign(groups.me(), timeline);
                 groups.is_frozen.store(false, Ordering::SeqCst);
                 tracing::warn!(cluster = %groups.me().cluster, "this node belongs to the recovered cluster");
             }
@@ -78,7 +68,7 @@ impl Participant {
     /// Ends all service, and all calls between this node and its cluster.
     pub(super) fn leave_cluster(&self) {
         self.groups.is_frozen.store(true, Ordering::SeqCst);
-        let identity = self.client.peers.identity();
+        let identity = self.peers.identity();
         identity.assign(MemberId::default(), TimelineId::default());
     }
 

@@ -8,7 +8,7 @@ use super::{known_layout::KnownLayout, replica::Replica};
 use crate::{
     cluster_map::{BootstrapPlan, ClusterMap},
     group::{
-        ChangeError, Group as _, GroupStore, RaftGroup, ReplicaId, ReplicaState, Restart, Settings,
+        ChangeError, Group as _, GroupStore, RaftGroup, ReplicaId, ReplicaState, Settings,
         SnapshotPermits, StateLifecycle, StateMachine,
     },
     ids::{Epoch, GroupId, NodeId},
@@ -122,8 +122,7 @@ impl ReplicaFactory {
     ) -> Result<RaftGroup<S>, ChangeError> {
         old.shutdown().await;
         let (addr, peers) = (addr.to_owned(), Arc::clone(&self.peers));
-        let restart = Restart::in_epoch(epoch);
-        old.restart_as_sole_voter(restart, addr, newer, lifecycle, peers, &self.settings)
+        old.restart_as_sole_voter(epoch, addr, newer, lifecycle, peers, &self.settings)
             .await
     }
 }

@@ -1,10 +1,11 @@
 //! The replicas of a member: one of the members group, and those of its shards.
 
 use std::sync::{
-    Arc, PoisonError, RwLock,
+    Arc,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
+use parking_lot::RwLock;
 use tokio::time::Instant;
 use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::ShardId;
@@ -159,11 +160,7 @@ impl Groups {
 
     /// Reads the newest cluster map that this node has.
     pub(crate) fn map<R>(&self, read: impl FnOnce(&ClusterMap) -> R) -> R {
-        // No code panics while it holds the lock.
-        let newer = self
-            .newer_map
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let newer = self.newer_map.read();
         self.members_group().read_with(|map| match &*newer {
             Some(newer) if newer.revision() > map.revision() => read(newer),
             _ => read(map),
@@ -190,7 +187,7 @@ impl Groups {
 
     /// Like [`adopt_map`](Self::adopt_map), also for the map of a successor.
     pub(crate) fn keep_map(&self, map: ClusterMap) {
-        let mut newer = (self.newer_map.write()).unwrap_or_else(PoisonError::into_inner);
+        let mut newer = self.newer_map.write();
         if newer.as_ref().map(ClusterMap::revision) < Some(map.revision()) {
             *newer = Some(map);
         }

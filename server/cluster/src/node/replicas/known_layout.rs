@@ -11,12 +11,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        PoisonError, RwLock, RwLockReadGuard,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
 };
 
+use parking_lot::RwLock;
 use trandb_common::Partitioning;
 use trandb_database::shards::founding_layout;
 use trandb_engine::{Layout, ShardId};
@@ -73,15 +71,8 @@ impl KnownLayout {
         }
     }
 
-    /// Ignores poisoning: no code panics while it holds the lock.
-    fn knowledge(&self) -> RwLockReadGuard<'_, Knowledge> {
-        let knowledge = self.knowledge.read();
-        knowledge.unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn update<R>(&self, change: impl FnOnce(&mut Knowledge) -> R) -> R {
-        let knowledge = self.knowledge.write();
-        let mut knowledge = knowledge.unwrap_or_else(PoisonError::into_inner);
+        let mut knowledge = self.knowledge.write();
         let result = change(&mut knowledge);
         self.has_split
             .store(knowledge.layout.has_split(), Ordering::SeqCst);
@@ -95,7 +86,7 @@ impl KnownLayout {
 
     pub(crate) fn get(&self) -> Layout {
         if self.has_split.load(Ordering::SeqCst) {
-            self.knowledge().layout
+            self.knowledge.read().layout
         } else {
             self.founding
         }
@@ -103,13 +94,13 @@ impl KnownLayout {
 
     /// The layout, with the epoch of the cluster that it belongs to.
     pub(crate) fn with_epoch(&self) -> (Epoch, Layout) {
-        let knowledge = self.knowledge();
+        let knowledge = self.knowledge.read();
         (knowledge.epoch, knowledge.layout)
     }
 
     /// The epoch of the cluster that the layout belongs to.
     pub(crate) fn epoch(&self) -> Epoch {
-        self.knowledge().epoch
+        self.knowledge.read().epoch
     }
 
     /// The layout of the cluster's plan, which every member knows.

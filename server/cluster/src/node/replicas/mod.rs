@@ -10,5 +10,4 @@ pub(super) mod known_layout;
 pub(super) mod replica;
 pub(super) mod shedding;
 pub(super) mod slot;
-pub(super) mod snapshot_scheduler;
 pub(super) mod steady_clock;

@@ -8,11 +8,9 @@
 //! group. It then serves nothing, answers no other replica, and proves no split. It keeps its data, which a further
 //! recovery may need, until the state of its successor has arrived.
 
-use std::sync::{
-    PoisonError, RwLock, RwLockReadGuard,
-    atomic::{AtomicBool, AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use parking_lot::RwLock;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{
@@ -87,13 +85,8 @@ impl<S: StateMachine> ReplicaSlot<S> {
         slot
     }
 
-    /// Ignores poisoning: no code panics while it holds the lock.
-    fn content(&self) -> RwLockReadGuard<'_, Content<S>> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn set(&self, epoch: Epoch, replica: Option<RaftGroup<S>>) {
-        let mut content = self.content.write().unwrap_or_else(PoisonError::into_inner);
+        let mut content = self.content.write();
         if epoch > content.epoch {
             (content.epoch, content.latest_created) = (epoch, None);
         }
@@ -104,18 +97,18 @@ impl<S: StateMachine> ReplicaSlot<S> {
 
     /// Whether the slot has held no replica in `epoch`, and knows of no later epoch.
     pub(crate) fn is_unused_in(&self, epoch: Epoch) -> bool {
-        let content = self.content();
+        let content = self.content.read();
         (content.epoch, content.latest_created) <= (epoch, None) && self.map_epoch() <= epoch
     }
 
     /// The replica, even if it is outdated.
     pub(crate) fn replica(&self) -> Option<RaftGroup<S>> {
-        self.content().replica.clone()
+        self.content.read().replica.clone()
     }
 
     /// The replica, unless it is outdated.
     pub(crate) fn current_replica(&self) -> Option<RaftGroup<S>> {
-        let content = self.content();
+        let content = self.content.read();
         let is_current = content.epoch >= self.map_epoch();
         content.replica.clone().filter(|_| is_current)
     }
@@ -132,7 +125,7 @@ impl<S: StateMachine> ReplicaSlot<S> {
 
     /// The epoch of the slot.
     pub(crate) fn epoch(&self) -> Epoch {
-        self.content().epoch
+        self.content.read().epoch
     }
 
     /// Finds the replica for a message of another one, sent in `epoch` to the replica `created`
@@ -149,7 +142,7 @@ impl<S: StateMachine> ReplicaSlot<S> {
     }
 
     fn find(&self, epoch: Epoch, created: LogPosition) -> Result<Lookup<S>, Refusal> {
-        let content = self.content();
+        let content = self.content.read();
         let here = content.epoch.max(self.map_epoch());
         if let Some(earlier) = &content.replica
             && epoch > content.epoch
@@ -188,18 +181,12 @@ impl<S: StateMachine> ReplicaSlot<S> {
 
     /// The node that last answered a request to the shard.
     pub(crate) fn last_responder(&self) -> Option<Address> {
-        let responder = self
-            .last_responder
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let responder = self.last_responder.read();
         responder.clone()
     }
 
     pub(crate) fn set_last_responder(&self, node: Option<Address>) {
-        *self
-            .last_responder
-            .write()
-            .unwrap_or_else(PoisonError::into_inner) = node;
+        *self.last_responder.write() = node;
     }
 }
 

@@ -8,8 +8,7 @@
 //!
 //! Tests: `integration-tests/simulation/tests` judges locks and outcomes against real time.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trandb_engine::{Command, LogTime, Shard};
 
@@ -60,8 +59,8 @@ impl SteadyClock {
     /// The steady time for a command of `leadership`, which has applied all entries of earlier terms to `shard`.
     pub(crate) fn steady_time(&self, shard: &Shard, leadership: &Leadership) -> LogTime {
         let term = (leadership.epoch(), leadership.term());
-        // No code panics while it holds the lock.
-        let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let mut origin = self.origin.lock();
         origin.take_if(|origin| origin.term != term);
         let origin = origin.get_or_insert_with(|| Origin {
             term,

@@ -37,7 +37,8 @@ use crate::{
     ids::NodeId,
     limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
     node::{
-        lifecycle::{Lifecycle, Phase},
+        context::Context,
+        lifecycle::Phase,
         messages::peer_request::{self, LeadershipClaim, PeerRequest},
         replicas::groups::Groups,
     },
@@ -78,15 +79,12 @@ pub(crate) async fn barrier(
     }
 }
 
-/// Confirms the leadership of this node for waiting reads, until the node closes.
-pub(crate) struct ReadIndex {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-}
-
-impl ReadIndex {
-    pub(crate) async fn run(self, mut queue: mpsc::Receiver<PendingRead>) {
+impl Context {
+    /// Confirms the leadership of this node for waiting reads, until the node closes.
+    pub(in crate::node) async fn confirm_reads(
+        self: Arc<Self>,
+        mut queue: mpsc::Receiver<PendingRead>,
+    ) {
         let mut reads = Vec::new();
         loop {
             let received = tokio::select! {

@@ -8,10 +8,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -19,29 +16,19 @@ use crate::{
     group::{Group as _, LogPosition, RaftGroup, StateMachine},
     ids::{Epoch, GroupId},
     node::{
-        health::summaries::Holdings,
-        lifecycle::Lifecycle,
-        membership::handover,
-        replicas::{groups::Groups, slot::ReplicaSlot},
+        context::Context, health::summaries::Holdings, membership::handover,
+        replicas::slot::ReplicaSlot,
     },
-    peer::Peers,
 };
 
 /// Time between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
-pub(crate) struct CatchUp {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) is_done: Arc<AtomicBool>,
-}
-
 type LogEnds = BTreeMap<(GroupId, Epoch), LogPosition>;
 
-impl CatchUp {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
+    pub(in crate::node) async fn catch_up(self: Arc<Self>) {
         let mut targets = LogEnds::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
             let holdings = Holdings::collect(&self.groups, &self.peers).await;
@@ -69,7 +56,7 @@ impl CatchUp {
                 && handover::announce_return(&self.groups, &self.peers).await
             {
                 tracing::info!("this node has caught up");
-                self.is_done.store(true, Ordering::Relaxed);
+                self.has_caught_up.store(true, Ordering::Relaxed);
                 return;
             }
         }

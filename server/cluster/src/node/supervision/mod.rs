@@ -1,6 +1,9 @@
 //! The loops that watch this node's replicas and its peers, and act on what they find.
 
-pub(super) mod catch_up;
-pub(super) mod prober;
+mod catch_up;
+mod clock_sync;
+pub(super) mod consistency;
+mod prober;
 pub(super) mod retirement;
-pub(super) mod watchdog;
+mod snapshot_scheduler;
+mod watchdog;

@@ -7,16 +7,12 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use futures_util::future::join_all;
-use tokio::{sync::watch, time::Instant};
-use trandb_database::{clock::Clock, protocol::ProtocolVersion};
+use tokio::time::Instant;
 
 use super::retirement;
 use crate::{
@@ -25,51 +21,22 @@ use crate::{
     group::Group as _,
     ids::NodeId,
     node::{
+        context::Context,
         health::{
             failure_detector::FailureDetector,
             lag_detector::{LagDetector, progress_of_voters},
             liveness,
-            local_health::LocalHealth,
-            peer_health::PeerHealth,
         },
-        lifecycle::Lifecycle,
-        membership::{
-            bootstrap_client::{BootstrapClient, member_health},
-            departures,
-            eviction::suggests_eviction,
-            handover, upgrade,
-        },
-        memory::PeerMemory,
+        membership::{departures, eviction::suggests_eviction, handover, upgrade},
+        messages::bootstrap_client::member_health,
         replicas::groups::Groups,
     },
     node_health::{DiskCondition, HealthReport, NodeHealth},
-    peer::Peers,
     transport::Address,
 };
 
 /// Time between two rounds of probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Probes all other nodes until this one stops, or is evicted and no longer needed.
-pub(crate) struct Prober {
-    /// The peer addresses that this node was started with.
-    pub(crate) seeds: Vec<String>,
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) client: Arc<BootstrapClient>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    /// Whether this node has caught up after its start. Only then it may announce that it is up.
-    pub(crate) has_caught_up: Arc<AtomicBool>,
-    pub(crate) clock: Clock,
-    pub(crate) local_health: Arc<LocalHealth>,
-    pub(crate) peer_memory: Arc<PeerMemory>,
-    /// The responsive members whose disks are full.
-    pub(crate) full_disks: watch::Sender<BTreeSet<NodeId>>,
-    pub(crate) offered_version: ProtocolVersion,
-    pub(crate) detector: FailureDetector,
-    pub(crate) lag_detector: LagDetector,
-    pub(crate) peer_health: watch::Sender<PeerHealth>,
-}
 
 /// The result of one probe.
 struct Probe {
@@ -89,15 +56,22 @@ impl Probe {
     }
 }
 
-impl Prober {
-    pub(crate) async fn run(mut self) {
+impl Context {
+    /// Probes all other nodes until this one stops, or is evicted and no longer needed.
+    pub(in crate::node) async fn probe_peers(self: Arc<Self>) {
+        let mut detector = FailureDetector::new(self.config.dead_after);
+        let mut lag_detector = LagDetector::default();
         while self.lifecycle.next_round(PROBE_INTERVAL).await {
-            let stored = self.local_health.memory.stored();
+            let stored = self.health.memory.stored();
             let probes = self.probe(self.groups.other_nodes()).await;
             self.update_protocol(&probes).await;
             let now = Instant::now();
-            self.record(now, &probes, stored);
-            liveness::update_map(&self.groups, self.detector.liveness(now)).await;
+            self.record(now, &probes, stored, &mut detector);
+            // A silent node and a bad disk are reported as such.
+            let excused = self.peer_health.borrow().unfit();
+            let lagging = lag_detector.record_round(progress_of_voters(&self.groups, &excused));
+            self.health.lagging.send_replace(lagging);
+            liveness::update_map(&self.groups, detector.liveness(now)).await;
             if self.has_caught_up.load(Ordering::Relaxed) && !self.lifecycle.is_stopping() {
                 handover::renew_return(&self.groups, &self.peers).await;
             }
@@ -142,7 +116,7 @@ impl Prober {
         let offers = probes
             .iter()
             .filter_map(|probe| Some((probe.to.node, probe.own_health()?.offered_version)))
-            .chain([(self.groups.node, self.offered_version)])
+            .chain([(self.groups.node, self.config.cluster.protocol)])
             .collect();
         let updated = upgrade::update_version(&self.groups, (&self.peers, &self.client), &offers);
         if let Err(reason) = updated.await {
@@ -153,7 +127,7 @@ impl Prober {
     async fn retire_departed(&self) {
         if self.groups.map(|map| !map.departing().is_empty()) {
             let peers = self.peer_health.borrow().clone();
-            let own = self.local_health.report(&self.groups);
+            let own = self.health.report(&self.groups);
             departures::retire_departed(&self.groups, &peers, &own).await;
         }
     }
@@ -163,7 +137,10 @@ impl Prober {
         let has_leader = self.groups.members_group().status().leader_is_active;
         // The map may name only members that are gone.
         if !has_leader {
-            let (node, outside) = (NodeId::NONE, seeds_outside_map(&self.seeds, &self.groups));
+            let (node, outside) = (
+                NodeId::NONE,
+                seeds_outside_map(&self.config.seeds, &self.groups),
+            );
             let outside = outside
                 .into_iter()
                 .map(|addr| Address { node, addr })
@@ -171,7 +148,7 @@ impl Prober {
             probes.extend(self.probe(outside).await);
         }
         let revision = self.groups.map(ClusterMap::revision);
-        let cannot_store = self.local_health.disk() != DiskCondition::Healthy;
+        let cannot_store = self.health.disk() != DiskCondition::Healthy;
         let is_cut_off = !has_leader || cannot_store || self.groups.is_evicted();
         let has_news = |probe: &Probe| {
             let is_newer = |report: &HealthReport| report.map_revision > revision;
@@ -185,16 +162,16 @@ impl Prober {
     }
 
     /// Records one round of probes that ended at `now`. This node held `stored` bytes when the round began.
-    fn record(&mut self, now: Instant, probes: &[Probe], stored: u64) {
+    fn record(&self, now: Instant, probes: &[Probe], stored: u64, detector: &mut FailureDetector) {
         let health = || {
             probes
                 .iter()
                 .map(|probe| (probe.to.node, probe.own_health()))
         };
         let answered = health().map(|(node, health)| (node, health.is_some()));
-        self.detector.record_round(now, answered);
-        let suspects = self.detector.suspects();
-        self.local_health.suspects.send_replace(suspects.clone());
+        detector.record_round(now, answered);
+        let suspects = detector.suspects();
+        self.health.suspects.send_replace(suspects.clone());
         let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
         self.peer_memory.update(memory, &suspects);
         let headroom = |probe: &Probe| Some((probe.to.node, probe.report.as_ref()?.headroom?));
@@ -211,7 +188,7 @@ impl Prober {
         let full = probes.iter().filter(has_full_outcomes);
         self.peer_memory
             .set_full_outcomes(full.map(|probe| probe.to.node).collect());
-        self.local_health.release_reservations(&self.groups);
+        self.health.release_reservations(&self.groups);
         // The full disk of a removed node does not refuse the writes of its shards.
         let members = self.groups.map(ClusterMap::node_ids);
         let full = health().filter(|(node, health)| {
@@ -223,12 +200,6 @@ impl Prober {
             self.clock.advance_to(health.time);
         }
         self.record_reports(now, probes, suspects);
-        // A silent node and a bad disk are reported as such.
-        let excused = self.peer_health.borrow().unfit();
-        let lagging = self
-            .lag_detector
-            .record_round(progress_of_voters(&self.groups, &excused));
-        self.local_health.lagging.send_replace(lagging);
     }
 
     fn record_reports(&self, now: Instant, probes: &[Probe], suspects: BTreeSet<NodeId>) {

@@ -28,8 +28,7 @@ use crate::{
     ids::{Epoch, NodeId},
     limits::PEER_REQUEST_TIMEOUT,
     node::{
-        health::local_health::LocalHealth,
-        lifecycle::Lifecycle,
+        context::Context,
         messages::peer_request::{self, MembershipCheck, MembershipQuery, PeerRequest},
         recovery::may_delete_spare,
         replicas::{
@@ -46,16 +45,9 @@ use crate::{
 /// Time between two checks of all slots.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Retires replicas until the node stops.
-pub(crate) struct ReplicaRetirement {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) health: Arc<LocalHealth>,
-}
-
-impl ReplicaRetirement {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Retires replicas until the node stops.
+    pub(in crate::node) async fn retire_replicas(self: Arc<Self>) {
         loop {
             sleep_coalesced(POLL_INTERVAL).await;
             for (shard, slot) in self.groups.shards() {

@@ -13,27 +13,18 @@ use trandb_database::task::sleep_coalesced;
 use crate::{
     ids::GroupId,
     node::{
-        health::summaries::Holdings,
-        lifecycle::{ExitReason, Lifecycle},
-        names::group_list,
+        context::Context, health::summaries::Holdings, lifecycle::ExitReason, names::group_list,
         replicas::groups::Groups,
     },
-    peer::Peers,
 };
 
 /// Time between two checks. A replica must have failed at two of them: by then the current leader
 /// has applied everything that this replica had.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Watches for failed replicas until the node stops or must exit.
-pub(crate) struct ReplicaWatchdog {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-}
-
-impl ReplicaWatchdog {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Watches for failed replicas until the node stops or must exit.
+    pub(in crate::node) async fn watch_replicas(self: Arc<Self>) {
         let mut failed_before = BTreeMap::new();
         loop {
             sleep_coalesced(POLL_INTERVAL).await;

@@ -1,11 +1,9 @@
 //! The stream of a group in the node's journal, and its snapshot files.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::OwnedMutexGuard;
 use trandb_database::task::run_blocking;
@@ -16,7 +14,7 @@ use trandb_storage::{
 use super::record::{Record, ReplicaHeader, SlotState, SnapshotHeader};
 use crate::{
     codec::encode_record,
-    group::{ReplicaId, Restart, StateMachine},
+    group::{ReplicaId, StateMachine},
     ids::{Epoch, GroupId},
 };
 
@@ -49,10 +47,6 @@ impl GroupStore {
         &self.journal
     }
 
-    fn slot(&self) -> MutexGuard<'_, SlotState> {
-        self.slot.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn append<C: Serialize>(&self, record: &Record<C>) -> Position {
         self.append_encoded(&encode_record(record))
     }
@@ -78,14 +72,14 @@ impl GroupStore {
 
     /// Records that an empty replica replaces the previous one, which has stopped.
     pub fn create_replica(&self, epoch: Epoch, id: ReplicaId) {
-        let mut slot = self.slot();
+        let mut slot = self.slot.lock();
         *slot = SlotState::holding(epoch, id);
         self.append(&Record::<()>::Slot(*slot));
     }
 
     /// Records that the slot is in `epoch` and has no replica. The previous one has stopped.
     pub fn delete_replica(&self, epoch: Epoch) {
-        let mut slot = self.slot();
+        let mut slot = self.slot.lock();
         let latest = slot.latest.filter(|_| slot.epoch == epoch);
         *slot = SlotState {
             epoch,
@@ -96,27 +90,17 @@ impl GroupStore {
     }
 
     /// Records that the replica continues as the sole voter of a new epoch, from its own state or the one in `chunk`.
-    pub(crate) fn recover_replica(
-        &self,
-        Restart { epoch, protocol }: Restart,
-        addr: String,
-        chunk: Option<Vec<u8>>,
-    ) {
-        let mut slot = self.slot();
+    pub(crate) fn recover_replica(&self, epoch: Epoch, addr: String, chunk: Option<Vec<u8>>) {
+        let mut slot = self.slot.lock();
         slot.epoch = epoch;
-        self.append::<()>(&match (protocol, chunk) {
-            (_, Some(chunk)) => Record::RecoverFrom {
+        self.append::<()>(&match chunk {
+            Some(chunk) => Record::RecoverFrom {
                 epoch,
                 addr,
-                protocol,
+                protocol: None,
                 chunk,
             },
-            (Some(protocol), None) => Record::RecoverAtVersion {
-                epoch,
-                addr,
-                protocol,
-            },
-            (None, None) => Record::Recover { epoch, addr },
+            None => Record::Recover { epoch, addr },
         });
     }
 
@@ -126,7 +110,7 @@ impl GroupStore {
         let lock = self.lock_snapshots().await;
         // Read first: a change of the slot in between is then replayed, which changes nothing.
         let position = self.journal.end();
-        let slot = *self.slot();
+        let slot = *self.slot.lock();
         if slot.is_occupied {
             return Ok(false);
         }
@@ -156,7 +140,7 @@ impl GroupStore {
         (position, replica): (Position, ReplicaHeader<C>),
     ) -> Result<SnapshotFile, SnapshotError> {
         let header = SnapshotHeader {
-            slot: *self.slot(),
+            slot: *self.slot.lock(),
             replica: Some(replica),
         };
         self.create_file(lock, position, encode_record(&header))
@@ -181,7 +165,7 @@ impl GroupStore {
 
     /// Notes that the file of a successor is finished.
     pub(crate) fn continue_with(&self, epoch: Epoch, id: ReplicaId) {
-        *self.slot() = SlotState::holding(epoch, id);
+        *self.slot.lock() = SlotState::holding(epoch, id);
     }
 
     async fn create_file(

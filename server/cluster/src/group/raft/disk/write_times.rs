@@ -1,11 +1,8 @@
 //! The times that the latest entries took to reach the disk, for traces.
 
-use std::{
-    collections::VecDeque,
-    ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A proposer asks right after the commit, so only recent writes matter.
@@ -25,7 +22,7 @@ impl WriteTimes {
     pub(crate) fn start(&self, indexes: Range<u64>) -> impl FnOnce() + use<> {
         let (times, start) = (self.clone(), Instant::now());
         move || {
-            let mut writes = times.lock();
+            let mut writes = times.0.lock();
             writes.truncate(WRITES_MAX - 1);
             writes.push_front(Write {
                 indexes,
@@ -36,13 +33,10 @@ impl WriteTimes {
 
     /// The time of the entry at `index`. `None` if it is not durable yet, or long ago.
     pub(crate) fn get(&self, index: u64) -> Option<Range<Instant>> {
-        self.lock()
+        self.0
+            .lock()
             .iter()
             .find(|write| write.indexes.contains(&index))
             .map(|write| write.time.clone())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Write>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

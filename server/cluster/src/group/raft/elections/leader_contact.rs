@@ -3,11 +3,9 @@
 //! openraft keeps naming a dead leader until there is a new one: with pre-vote, a replica without a
 //! majority does not even become a candidate.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The number of entries that a leader had committed at some time.
@@ -43,25 +41,22 @@ impl State {
 }
 
 impl LeaderContact {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a contact now.
     pub(in crate::group::raft) fn record(&self) {
-        self.state().last_contact = Some(Instant::now());
+        self.0.lock().last_contact = Some(Instant::now());
     }
 
     /// Whether the last contact is less than `time` ago.
     pub(in crate::group::raft) fn within(&self, time: Duration) -> bool {
-        self.state()
+        self.0
+            .lock()
             .last_contact
             .is_some_and(|last| last.elapsed() < time)
     }
 
     /// Records a report that has arrived while the replica had applied `applied_entries`.
     pub(in crate::group::raft) fn record_commit(&self, report: CommitReport, applied_entries: u64) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.advance(applied_entries);
         let [first, last] = state.unapplied;
         state.unapplied = [first.or(last), Some(report)];
@@ -69,27 +64,27 @@ impl LeaderContact {
 
     /// The time since a state with `applied_entries` was last known to hold all committed entries.
     pub(in crate::group::raft) fn age(&self, applied_entries: u64) -> Option<Duration> {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.advance(applied_entries);
         state.current_at.map(|at| at.elapsed())
     }
 
     /// Whether the replica leads, and no majority has acknowledged that for a while.
     pub(in crate::group::raft) fn lacks_majority(&self) -> bool {
-        self.state().lacks_majority
+        self.0.lock().lacks_majority
     }
 
     pub(in crate::group::raft) fn set_lacks_majority(&self, lacks_majority: bool) {
-        self.state().lacks_majority = lacks_majority;
+        self.0.lock().lacks_majority = lacks_majority;
     }
 
     /// Whether the replica leads, and is in a [quiet phase](super::quorum_check).
     pub(in crate::group::raft) fn is_quiet(&self) -> bool {
-        self.state().is_quiet
+        self.0.lock().is_quiet
     }
 
     pub(super) fn set_quiet(&self, is_quiet: bool) {
-        self.state().is_quiet = is_quiet;
+        self.0.lock().is_quiet = is_quiet;
     }
 }
 

@@ -7,22 +7,15 @@
 //! The leader may need the replica for its majority, or run a release that takes the request for a rejection. So the
 //! replica asks only for a while, and then holds both states.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::group::ReplicaId;
 
 /// The time for which a replica asks, and for which a leader keeps its request.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(5);
-
-/// Ignores poisoning: no code panics while it holds such a lock.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The time at which this replica has begun to ask, if it has installed no snapshot since.
 #[derive(Default)]
@@ -31,16 +24,18 @@ pub(in crate::group::raft) struct OwnRequest(Mutex<Option<Instant>>);
 impl OwnRequest {
     /// Begins the request, unless it has begun. Returns whether it is open.
     pub(super) fn begin(&self) -> bool {
-        lock(&self.0).get_or_insert_with(Instant::now);
+        self.0.lock().get_or_insert_with(Instant::now);
         self.is_open()
     }
 
     pub(super) fn is_open(&self) -> bool {
-        lock(&self.0).is_some_and(|since| since.elapsed() < REQUEST_LIFETIME)
+        self.0
+            .lock()
+            .is_some_and(|since| since.elapsed() < REQUEST_LIFETIME)
     }
 
     pub(in crate::group::raft) fn reset(&self) {
-        *lock(&self.0) = None;
+        *self.0.lock() = None;
     }
 }
 
@@ -51,11 +46,11 @@ pub(in crate::group::raft) struct FollowerRequest(Mutex<Option<(ReplicaId, Insta
 
 impl FollowerRequest {
     pub(in crate::group::raft) fn record(&self, follower: ReplicaId) {
-        *lock(&self.0) = Some((follower, Instant::now()));
+        *self.0.lock() = Some((follower, Instant::now()));
     }
 
     pub(in crate::group::raft) fn take(&self) -> Option<ReplicaId> {
-        let (follower, at) = lock(&self.0).take()?;
+        let (follower, at) = self.0.lock().take()?;
         (at.elapsed() < REQUEST_LIFETIME).then_some(follower)
     }
 }

@@ -5,13 +5,11 @@
 //! old state at the installation, and then reads the new one. Without a data directory such a replica asks for its
 //! [replacement](super::replacement).
 
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use openraft::raft::SnapshotResponse;
+use parking_lot::Mutex;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
@@ -97,12 +95,8 @@ const FAILURE_KEPT: Duration = Duration::from_mins(2);
 pub(in crate::group::raft) struct ReceiveFailure(Mutex<Option<(String, Instant)>>);
 
 impl ReceiveFailure {
-    fn last(&self) -> MutexGuard<'_, Option<(String, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(in crate::group::raft) fn recent(&self) -> Option<String> {
-        let (error, at) = self.last().clone()?;
+        let (error, at) = self.0.lock().clone()?;
         (at.elapsed() < FAILURE_KEPT).then_some(error)
     }
 }
@@ -206,7 +200,7 @@ pub(in crate::group::raft) async fn receive_chunk<S: StateMachine>(
         snapshot: Some(Box::pin(machine.install(meta, whole.received))),
     };
     let response = install_snapshot(inner, whole.vote, snapshot).await?;
-    *inner.receive_failure.last() = None;
+    *inner.receive_failure.0.lock() = None;
     inner.own_replacement.reset();
     Ok(ChunkResponse::Finished(Vote(response.vote)))
 }
@@ -301,7 +295,7 @@ pub(super) async fn take_whole<S: StateMachine>(
 
 pub(super) fn note_failure<S: StateMachine>(inner: &Inner<S>, error: String) {
     tracing::warn!(group = %inner.group, %error, "cannot receive a snapshot");
-    *inner.receive_failure.last() = Some((error, Instant::now()));
+    *inner.receive_failure.0.lock() = Some((error, Instant::now()));
 }
 
 /// Installs snapshots one after another, even if the request of one is cancelled meanwhile. A

@@ -16,7 +16,7 @@ use std::{
     io,
     ops::{Bound, Range, RangeBounds},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -26,6 +26,7 @@ use openraft::{
     entry::RaftEntry,
     storage::{IOFlushed, RaftLogStorage},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -373,7 +374,7 @@ impl Log {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // No code holds the lock while the log is inconsistent, so poisoning can be ignored.
         let inner = self.0.inner.lock();
-        inner.unwrap_or_else(PoisonError::into_inner)
+        inner
     }
 
     /// The candidate and the term of the latest vote.

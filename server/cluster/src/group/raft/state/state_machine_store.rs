@@ -5,10 +5,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
+    sync::Arc,
 };
 
 use openraft::{EntryPayload, entry::RaftEntry as _, storage::EntryResponder};
+use parking_lot::{RwLock, RwLockWriteGuard};
 use trandb_database::task::run_blocking;
 
 use super::{
@@ -143,11 +144,11 @@ impl<S: StateMachine> StateMachineStore<S> {
     pub(in crate::group::raft) fn with<R>(&self, read: impl FnOnce(&AppliedState<S>) -> R) -> R {
         // If applying an entry panics, openraft stops the replica, and no read passes the barrier
         // any more.
-        read(&self.applied.read().unwrap_or_else(PoisonError::into_inner))
+        read(&self.applied.read())
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, AppliedState<S>> {
-        self.applied.write().unwrap_or_else(PoisonError::into_inner)
+        self.applied.write()
     }
 
     /// Updates the state, unless this replica has stopped or another one has taken over the state.

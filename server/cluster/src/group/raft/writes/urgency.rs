@@ -4,11 +4,9 @@
 //! [some commands linger](crate::group::StateMachine::may_linger) until they can share a round, and tells its
 //! followers of commits late. A request that meets a lock, or a watch, makes it hurry for a while.
 
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, futures::Notified},
     time::Instant,
@@ -25,17 +23,15 @@ pub(in crate::group::raft) struct Urgency {
 }
 
 impl Urgency {
-    fn until(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.until.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(in crate::group::raft) fn raise(&self, duration: Duration) {
-        *self.until() = Some(Instant::now() + duration);
+        *self.until.lock() = Some(Instant::now() + duration);
         self.raised.notify_waiters();
     }
 
     pub(in crate::group::raft) fn is_raised(&self) -> bool {
-        self.until().is_some_and(|until| Instant::now() < until)
+        self.until
+            .lock()
+            .is_some_and(|until| Instant::now() < until)
     }
 
     /// Completes at the next [`raise`](Self::raise) after this call.

@@ -8,16 +8,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use trandb_database::clock::Clock;
 use trandb_engine::Stamp;
 
-use crate::{
-    node::{
-        lifecycle::Lifecycle,
-        messages::peer_request::{self, PeerRequest},
-        replicas::groups::Groups,
-    },
-    peer::Peers,
+use crate::node::{
+    context::Context,
+    messages::peer_request::{self, PeerRequest},
 };
 
 /// Time between two rounds.
@@ -30,16 +25,9 @@ const FIRST_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 /// The members that one round asks. Rounds take turns among them.
 const PEERS_PER_ROUND: usize = 2;
 
-/// Asks other members for their time until the node stops.
-pub(crate) struct ClockSync {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    pub(crate) clock: Clock,
-}
-
-impl ClockSync {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Asks other members for their time until the node stops.
+    pub(in crate::node) async fn sync_clock(self: Arc<Self>) {
         for round in 0.. {
             let interval = if round < FIRST_ROUNDS {
                 FIRST_SYNC_INTERVAL

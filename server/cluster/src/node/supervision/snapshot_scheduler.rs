@@ -1,38 +1,35 @@
-//! Keeps the journal short: writes a snapshot file of the group that needs its oldest records.
+//! Keeps the journal short: writes a snapshot file of the group that needs its oldest records. Also writes checkpoints.
 
 use std::{sync::Arc, time::Duration};
 
 use trandb_storage::{Journal, SnapshotError};
 
-use super::{groups::Groups, slot::ReplicaSlot};
 use crate::{
-    group::GroupStore,
     ids::GroupId,
-    node::lifecycle::{Lifecycle, Phase},
+    node::{
+        context::Context,
+        lifecycle::Phase,
+        replicas::{checkpoints::stored_end, slot::ReplicaSlot},
+    },
 };
 
 /// Delay after a replica was too busy for a snapshot.
 const BUSY_DELAY: Duration = Duration::from_millis(100);
 
+/// Time between two updates of the checkpoints.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Delay after a failed snapshot.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Writes snapshot files, one at a time, until the node stops.
-pub(crate) struct SnapshotScheduler {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) journal: Arc<Journal>,
-    /// The streams of all groups, by id.
-    pub(crate) stores: Vec<Arc<GroupStore>>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-}
-
-impl SnapshotScheduler {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Writes snapshot files, one at a time, until the node stops.
+    pub(in crate::node) async fn write_snapshots(self: Arc<Self>, journal: Arc<Journal>) {
         loop {
             let stream = tokio::select! {
                 biased;
                 _ = self.lifecycle.reached(Phase::Stopping) => return,
-                stream = self.journal.wait_snapshot_due() => stream,
+                stream = journal.wait_snapshot_due() => stream,
             };
             let group = GroupId(u16::try_from(stream.0).expect("a stream is the id of a group"));
             let delay = match self.write_snapshot(group).await {
@@ -50,6 +47,16 @@ impl SnapshotScheduler {
         }
     }
 
+    /// Writes the checkpoints that are requested, and lists all of them, until the node stops.
+    pub(in crate::node) async fn keep_checkpoints(self: Arc<Self>, journal: Arc<Journal>) {
+        let groups = &self.groups;
+        while !self.lifecycle.is_stopping() {
+            let replicas = groups.replicas().filter_map(|it| stored_end(&it));
+            (groups.checkpoints.update(Arc::clone(&journal), replicas)).await;
+            self.lifecycle.next_round(CHECKPOINT_INTERVAL).await;
+        }
+    }
+
     async fn write_snapshot(&self, group: GroupId) -> Result<bool, SnapshotError> {
         // The old release must still be able to read the directory.
         if self.groups.awaits_upgrade() {
@@ -61,7 +68,7 @@ impl SnapshotScheduler {
         match self.groups.slot(shard).and_then(ReplicaSlot::replica) {
             Some(replica) => replica.write_snapshot().await,
             None => {
-                self.stores[usize::from(group.0)]
+                self.factory.stores[usize::from(group.0)]
                     .write_empty_snapshot()
                     .await
             }

@@ -13,18 +13,16 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use trandb_engine::ShardId;
 
 use crate::{
     ids::{Epoch, GroupId},
     node::{
-        lifecycle::Lifecycle,
+        context::Context,
         messages::peer_request::{self, PeerRequest},
         names::group_list,
         replicas::groups::Groups,
     },
-    peer::Peers,
 };
 
 /// Time between two comparisons.
@@ -39,17 +37,9 @@ pub(crate) struct Fingerprints {
     checkpoints: Vec<(u64, u64)>,
 }
 
-/// Compares the replicas of all shards until the node stops.
-pub(crate) struct ConsistencyCheck {
-    pub(crate) groups: Arc<Groups>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) lifecycle: Arc<Lifecycle>,
-    /// Shards whose replicas differed in the last comparison.
-    pub(crate) diverged: watch::Sender<BTreeSet<ShardId>>,
-}
-
-impl ConsistencyCheck {
-    pub(crate) async fn run(self) {
+impl Context {
+    /// Compares the replicas of all shards until the node stops.
+    pub(in crate::node) async fn check_consistency(self: Arc<Self>) {
         while self.lifecycle.next_round(COMPARE_INTERVAL).await {
             let others = self.groups.other_nodes();
             let others: Vec<(_, Vec<Fingerprints>)> =

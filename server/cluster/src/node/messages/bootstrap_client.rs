@@ -1,17 +1,19 @@
 //! Sends bootstrap requests: while this node joins, and later to probe the other members.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use super::peer_request::PeerRequest;
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse, Bootstrapper, IncarnationId, InitialMember},
     cluster_map::{ClusterMap, NodeInfo},
     codec::{decode, encode},
     ids::{ClusterId, Epoch, GroupId, NodeId},
     limits::{PEER_REQUEST_TIMEOUT, REACHABILITY_TIMEOUT},
-    node::{disk::NodeDisk, messages::peer_request::PeerRequest},
+    node::disk::NodeDisk,
     node_health::NodeHealth,
     peer::Peers,
     transport::{Address, Request, Transport as _, TransportError},
@@ -43,11 +45,8 @@ impl BootstrapClient {
         }
     }
 
-    /// Ignores poisoning: no code panics while it holds the lock.
     pub(crate) fn bootstrapper(&self) -> MutexGuard<'_, Bootstrapper> {
-        self.bootstrapper
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.bootstrapper.lock()
     }
 
     /// Takes a step that may change the commitment. A new one is stored with the cluster's `map`, under the lock, so that
