@@ -1,4 +1,4 @@
-//! No source files of a crate import each other in a circle.
+//! No source files of a crate import each other in a circle, nor do the folders of a cluster's node.
 //!
 //! An import is a `use` declaration, or a path in the code that begins with `crate` or `super`.
 //! Re-exports are followed to the file that defines the name. Imports between a module and its own
@@ -247,6 +247,33 @@ fn no_source_files_import_each_other_in_a_circle() {
     let crates = roots.iter().map(|root| Crate::read(root, &read));
     let imports: Imports = crates.flat_map(|krate| krate.imports()).collect();
     assert!(imports.len() > 1000, "only {} imports", imports.len());
+    let circles = find_circles(&imports);
+    assert!(circles.is_empty(), "circles:\n\n{}", circles.join("\n\n"));
+}
+
+#[test]
+fn folders_of_a_node_form_layers() {
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let read = |file: &Path| fs::read_to_string(workspace.join(file)).ok();
+    let folder = |file: &Path| {
+        let first = file
+            .strip_prefix("server/cluster/src/node")
+            .ok()?
+            .iter()
+            .next()?;
+        (first != "mod.rs").then(|| PathBuf::from(first))
+    };
+    let mut imports = Imports::new();
+    for ((from, to), names) in Crate::read(Path::new("server/cluster/src/lib.rs"), &read).imports()
+    {
+        if let Some(pair) = folder(&from)
+            .zip(folder(&to))
+            .filter(|(from, to)| from != to)
+        {
+            imports.entry(pair).or_default().extend(names);
+        }
+    }
+    assert!(imports.len() > 50, "only {} imports", imports.len());
     let circles = find_circles(&imports);
     assert!(circles.is_empty(), "circles:\n\n{}", circles.join("\n\n"));
 }

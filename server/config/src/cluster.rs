@@ -93,7 +93,7 @@ pub struct ClusterFlags {
     /// Keep the cluster at its current protocol version, so that you can roll back to the previous release
     ///
     /// The cluster moves to a newer protocol version once all nodes support that version and no node has this flag.
-    /// `trandb cluster recover` raises the version to 13 despite the flag.
+    /// A recovery raises the version despite the flag.
     #[arg(long, env = "TRANDB_HOLD_VERSION", value_parser = clap::builder::FalseyValueParser::new())]
     pub hold_version: bool,
 }

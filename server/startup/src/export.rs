@@ -30,7 +30,7 @@ pub fn export(directory: &Path, output: &Path) -> anyhow::Result<()> {
     let replicas = read_replicas(&directory, JournalOptions::default())?;
     ensure!(
         !replicas.is_empty(),
-        "{name} has no replica of a shard: export its checkpoints, if it has the folder `checkpoints`"
+        "{name} has no replica of a shard, and so no keys. If it has a folder `checkpoints`, export the folders in there"
     );
     fs::create_dir_all(output).with_context(|| format!("cannot create {}", output.display()))?;
     for replica in replicas {

@@ -16,7 +16,7 @@ use super::{
     disk::{AddressHistory, StoredGroups},
     event_log,
     health::{status::StatusReporter, usage_board::UsageBoard},
-    membership::admin::Admin,
+    membership::{admin::Admin, join::Joiner},
     messages::bootstrap_client::BootstrapClient,
     replicas::{
         creation::{self, CreationSender, ReplicaCreator},
@@ -57,19 +57,20 @@ pub(super) struct Member {
 
 impl Node {
     /// Starts the replicas and loops of the member `node`, in the cluster that was created from `plan`. `stored` has its
-    /// groups if it has restarted with its data. `newest_map` is that of the other nodes.
+    /// groups if it has restarted with its data.
     ///
     /// # Errors
     ///
     /// The settings of the groups are invalid.
     pub(super) async fn start_member(
         &self,
-        (config, client): (Config, Arc<BootstrapClient>),
-        (plan, node): (BootstrapPlan, NodeId),
+        joiner: Joiner,
+        plan: BootstrapPlan,
+        node: NodeId,
         stored: Option<StoredGroups>,
-        newest_map: Option<ClusterMap>,
         history: AddressHistory,
     ) -> Result<Member, ChangeError> {
+        let (config, client) = (joiner.config, joiner.client);
         let (has_restarted, disk) = (stored.is_some(), self.disk.as_ref());
         let mut stored = stored.unwrap_or_else(|| StoredGroups::new(&plan, &config.settings));
         if node == NodeId(1) && !has_restarted {
@@ -86,7 +87,7 @@ impl Node {
             snapshot_permits: SnapshotPermits::default(),
             stores: disk.map_or_else(Vec::new, |disk| stored.stores(disk.journal())),
         });
-        let maps = stored.fetched_map.take().into_iter().chain(newest_map);
+        let maps = stored.fetched_map.take().into_iter().chain(joiner.map);
         let map = maps.max_by_key(ClusterMap::revision);
         let (members, shards) = start_replicas((&config, &client), &factory, node, stored).await?;
         let layout = Arc::clone(&factory.layout);
@@ -218,8 +219,7 @@ impl Context {
             local_shards: Arc::clone(&local_shards),
         };
         task::spawn(Arc::clone(&self).recover_automatically(router.clone()));
-        let (factory, random) = (Arc::clone(&self.factory), Arc::clone(&self.config.random));
-        resharding::spawn(admin.clone(), router.clone(), factory, random);
+        resharding::spawn(Arc::clone(&self), admin.clone(), router.clone());
         Member {
             groups: groups(),
             context: self,

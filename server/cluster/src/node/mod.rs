@@ -65,7 +65,7 @@ use trandb_engine::ShardId;
 use trandb_storage::JournalStats;
 
 use crate::{
-    bootstrap::{Bootstrapper, Commitment, IncarnationId},
+    bootstrap::{Bootstrapper, IncarnationId},
     cluster_map::ClusterMap,
     group::Group as _,
     ids::{Epoch, GroupId, NodeId},
@@ -119,12 +119,7 @@ use disk::{AddressHistory, NodeDisk, StoredGroups};
 use health::local_health::LocalHealth;
 use lifecycle::{Lifecycle, Phase};
 use member::Member;
-use membership::{
-    bootstrap_handler::BootstrapHandler,
-    handover,
-    join::{Joined, Joiner},
-    relocation,
-};
+use membership::{bootstrap_handler::BootstrapHandler, handover, join::Joiner, relocation};
 use memory::LocalMemory;
 use messages::{
     admin_command::AdminCommand,
@@ -189,20 +184,16 @@ impl Node {
         if let Some(addresses) = stored.as_ref().and_then(|it| it.successor.as_ref()) {
             config.join_successor(addresses);
         }
-        let (disk, commitment, groups, history) = match stored {
-            Some(stored) => (
-                Some(Arc::new(stored.disk)),
-                stored.commitment,
-                stored.groups,
-                stored.addresses,
-            ),
-            None => (
-                None,
-                None,
-                None,
-                AddressHistory::new(config.info.peer_addr.clone()),
-            ),
-        };
+        let stored = stored.map(|it| {
+            (
+                Some(Arc::new(it.disk)),
+                it.commitment,
+                it.groups,
+                it.addresses,
+            )
+        });
+        let first = AddressHistory::new(config.info.peer_addr.clone());
+        let (disk, commitment, groups, history) = stored.unwrap_or((None, None, None, first));
         let journal = disk.as_ref().map(|disk| Arc::clone(disk.journal()));
         let memory = LocalMemory::new(Arc::clone(&config.settings.ceiling), config.memory_limit);
         let node = Self {
@@ -213,20 +204,6 @@ impl Node {
             disk: disk.clone(),
             member: Arc::default(),
         };
-        let (mut stored_peers, mut map) = (Vec::new(), None);
-        if let Some((
-            groups,
-            Commitment {
-                plan,
-                node: Some(me),
-                ..
-            },
-        )) = groups.as_ref().zip(commitment.as_ref())
-        {
-            let (book, me) = (node.peers.addresses(), (*me, &config.info));
-            stored_peers = relocation::prepare(book, &groups.map(plan), me, &history);
-            map = Some(groups.logged_map(plan));
-        }
         let mut bootstrapper = Bootstrapper::new(
             IncarnationId((config.random)()),
             config.info.clone(),
@@ -235,6 +212,12 @@ impl Node {
         );
         if let Some(commitment) = commitment {
             bootstrapper.resume(commitment);
+        }
+        let (mut stored_peers, mut map) = (Vec::new(), None);
+        if let Some((groups, (plan, me))) = groups.as_ref().zip(bootstrapper.member()) {
+            let (book, me) = (node.peers.addresses(), (me, &config.info));
+            stored_peers = relocation::prepare(book, &groups.map(plan), me, &history);
+            map = Some(groups.logged_map(plan));
         }
         let (info, peers) = (config.info.clone(), Arc::clone(&node.peers));
         let client = Arc::new(BootstrapClient::new(info, peers, bootstrapper, disk));
@@ -249,6 +232,7 @@ impl Node {
             lifecycle: Arc::clone(&node.lifecycle),
             stored_peers,
             map,
+            responders: Vec::new(),
         };
         task::spawn(node.clone().join(joiner, groups, history));
         Ok(node)
@@ -282,70 +266,31 @@ impl Node {
 
     /// Joins a cluster and starts to take part in it.
     async fn join(self, mut joiner: Joiner, stored: Option<StoredGroups>, history: AddressHistory) {
-        let Some(Joined {
-            plan,
-            node,
-            responders,
-        }) = joiner.run().await
-        else {
+        let Some((plan, node)) = joiner.run().await else {
             return;
         };
-        let Joiner {
-            config,
-            client,
-            map: mut newest_map,
-            ..
-        } = joiner;
-        let (cluster, name) = (plan.cluster, config.info.name.clone());
-        let timeline = newest_map.as_ref().map(ClusterMap::timeline);
-        let (identity, me) = (self.peers.identity().clone(), MemberId { cluster, node });
+        let (cluster, name) = (plan.cluster, joiner.config.info.name.clone());
+        let timeline = joiner.map.as_ref().map(ClusterMap::timeline);
+        let (identity, me) = (self.peers.identity(), MemberId { cluster, node });
         let is_frozen = (self.disk.as_ref()).is_some_and(|disk| disk.is_frozen(cluster));
         let assign = || (!is_frozen).then(|| identity.assign(me, timeline.unwrap_or_default()));
-        if let Some(own) = newest_map.take_if(|_| stored.is_some()) {
+        if let Some(own) = joiner.map.take_if(|_| stored.is_some()) {
             // The check may need an identity. No request is answered before `member` is set.
             assign();
-            let peers = (responders, &*config.seeds);
-            let checked =
-                recovery::check_restart((&client, &self.lifecycle), (node, &own), peers).await;
-            match checked.and_then(|map| self.check_directory(map, (node, &name), &history)) {
-                Ok(map) => newest_map = map,
+            match recovery::check_restart(&joiner, (node, &own), &history).await {
+                Ok(newest) => joiner.map = newest,
                 Err(reason) => return self.lifecycle.request_exit(reason),
             }
         }
-        let started =
-            self.start_member((config, client), (plan, node), stored, newest_map, history);
-        let member = match started.await {
+        let member = match self.start_member(joiner, plan, node, stored, history).await {
             Ok(member) => member,
-            Err(error) => {
-                tracing::error!(%error, "cannot take part in the cluster");
-                return;
-            }
+            Err(error) => return tracing::error!(%error, "cannot take part in the cluster"),
         };
         // A recovery may change the identity as soon as `member` is set. No other task sets that.
         assign();
         let _ = self.member.set(member);
         tracing::info!(name, %cluster, "this node is a member of the cluster");
         self.lifecycle.enter(Phase::Member);
-    }
-
-    /// Fails if the cluster with the `newest` map has gone on without this node's directory. Otherwise returns that map.
-    fn check_directory(
-        &self,
-        newest: Option<ClusterMap>,
-        (me, name): (NodeId, &str),
-        history: &AddressHistory,
-    ) -> Result<Option<ClusterMap>, ExitReason> {
-        if newest
-            .as_ref()
-            .is_some_and(|map| relocation::has_moved_on(map, me, history))
-        {
-            return Err(ExitReason::MovedOn);
-        }
-        if self.disk.as_ref().is_some_and(|disk| disk.is_evicted()) {
-            let eviction = newest.and_then(|map| ExitReason::of_eviction(&map, me, name));
-            return Err(eviction.unwrap_or(ExitReason::Removed));
-        }
-        Ok(newest)
     }
 
     /// Waits until the node is a member of a cluster. Returns `None` if it stops before. Requests

@@ -171,7 +171,9 @@ async fn handle_peer_request(
         PeerRequest::Announce(process, info) => {
             Box::pin(announce(member, MapCommand::Announce(from, process, info))).await?
         }
-        PeerRequest::Admin(command) => encode(&Box::pin(member.admin.run_locally(&command)).await),
+        PeerRequest::Admin(command) => {
+            encode(&Box::pin(member.admin.run_locally(&command, from)).await)
+        }
         PeerRequest::CheckMembership(query) => {
             let read_index = &member.local_shards.read_index;
             encode(&Box::pin(check_membership(groups, read_index, from, query)).await)

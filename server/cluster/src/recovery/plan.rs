@@ -167,11 +167,24 @@ impl<'a> Survey<'a> {
         placement.is_none_or(|it| has_lost_quorum(it, &self.summaries(Some(shard))))
     }
 
+    /// Whether `shard` is a new child whose voters all answer. They may have got their replicas since their reports.
+    fn is_being_founded(&self, shard: ShardId) -> bool {
+        let current = self.reports.values().filter(|it| it.is_serving);
+        let mut maps = current.map(|it| &*it.map.0).chain([self.map]);
+        let founders = self.map.next_child().filter(|(child, _)| *child == shard);
+        let founders = founders.into_iter().flat_map(|(_, it)| it.keys());
+        let replicas = self.latest_replicas(shard);
+        let voters = replicas.flat_map(|it| it.summary.voters.iter().flatten());
+        let mut nodes = voters.map(|it| &it.node).chain(founders);
+        maps.any(|map| map.shard_count().get() <= shard.0)
+            && nodes.all(|it| self.reports.contains_key(it))
+    }
+
     fn needs_recovery(&self) -> bool {
         self.map.is_settling()
             || self.reports.values().any(|it| it.is_frozen)
             || has_lost_quorum(self.map.members_placement(), &self.summaries(None))
-            || self.map.founded_shards().any(|shard| self.is_lost(shard))
+            || (self.map.founded_shards()).any(|it| self.is_lost(it) && !self.is_being_founded(it))
     }
 
     /// Returns the map with all splits that a replica proves, and whether the next split may be decided too.

@@ -171,7 +171,7 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let mut others = Vec::new();
         loop {
-            let mut reply = self.run_locally(command).await;
+            let mut reply = self.run_locally(command, self.groups.node).await;
             if matches!(reply, AdminReply::NotLeader(None)) {
                 if others.is_empty() {
                     others = self.groups.other_nodes();
@@ -205,8 +205,8 @@ impl Admin {
         reply.unwrap_or(AdminReply::NotLeader(None))
     }
 
-    /// Runs a command if this node leads the group that it concerns.
-    pub(crate) async fn run_locally(&self, command: &AdminCommand) -> AdminReply {
+    /// Runs a command of the node `from` if this node leads the group that it concerns.
+    pub(crate) async fn run_locally(&self, command: &AdminCommand, from: NodeId) -> AdminReply {
         let groups = &self.groups;
         match command {
             AdminCommand::RemoveMember(name) => remove_member(groups, name).await,
@@ -234,9 +234,9 @@ impl Admin {
             | AdminCommand::RaiseProtocol(..)
             | AdminCommand::DeclareDead(_)
             | AdminCommand::Unsettle
-            | AdminCommand::RaiseEpoch => {
-                AdminReply::Failed(AdminError::EarlierRelease("that you have asked".to_owned()))
-            }
+            | AdminCommand::RaiseEpoch => AdminReply::Failed(AdminError::EarlierRelease(
+                groups.map(|map| node_name(map, from)),
+            )),
             AdminCommand::TransferLeadership { to, .. }
                 if self.peer_health.borrow().unfit().contains(to) =>
             {

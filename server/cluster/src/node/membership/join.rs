@@ -14,8 +14,7 @@ use super::{
 };
 use crate::{
     bootstrap::{
-        BootstrapPlan, BootstrapRequest, BootstrapResponse, Bootstrapper, Commitment,
-        IncarnationId, NextStep,
+        BootstrapPlan, BootstrapRequest, BootstrapResponse, Bootstrapper, IncarnationId, NextStep,
     },
     cluster_map::{ClusterMap, Registration},
     ids::NodeId,
@@ -40,38 +39,20 @@ pub(crate) struct Joiner {
     pub(crate) lifecycle: Arc<Lifecycle>,
     /// The peer addresses in the cluster map of the data directory. They are asked beside the seeds.
     pub(crate) stored_peers: Vec<String>,
-    /// The cluster map of the data directory, with all changes in its log; or the map with which this node has joined.
+    /// The newest cluster map so far. A data directory's map has all changes in its log.
     pub(crate) map: Option<ClusterMap>,
-}
-
-/// The place of a node in its cluster.
-pub(crate) struct Joined {
-    /// The plan that the cluster was created from.
-    pub(crate) plan: BootstrapPlan,
-    pub(crate) node: NodeId,
-    /// After a restart with data: the peer addresses of the members of any cluster that have responded.
+    /// After a restart with data: one address of each member of any cluster that has responded.
     pub(crate) responders: Vec<String>,
 }
 
 impl Joiner {
-    /// Runs until this node is a member. Returns `None` if the node stops before.
-    pub(crate) async fn run(&mut self) -> Option<Joined> {
+    /// Runs until this node is a member. Returns the cluster's plan and the node's id, or `None` if the node stops before.
+    pub(crate) async fn run(&mut self) -> Option<(BootstrapPlan, NodeId)> {
         let commitment = self.client.bootstrapper().commitment();
-        if let Some(Commitment {
-            plan,
-            node: Some(node),
-            ..
-        }) = commitment
-        {
-            let responders = self.check_peers(&plan).await;
-            let responders = responders
-                .map_err(|it| self.lifecycle.request_exit(it))
-                .ok()?;
-            return Some(Joined {
-                plan,
-                node,
-                responders,
-            });
+        if let Some((node, plan)) = commitment.and_then(|it| Some((it.node?, it.plan))) {
+            let checked = self.check_peers(&plan).await;
+            checked.map_err(|it| self.lifecycle.request_exit(it)).ok()?;
+            return Some((plan, node));
         }
         let mut progress = JoinProgress::new();
         while !self.lifecycle.is_stopping() {
@@ -87,11 +68,7 @@ impl Joiner {
                 next = self.register(addr, predecessor).await;
             }
             if let NextStep::Member { plan, node } = next {
-                return Some(Joined {
-                    plan,
-                    node,
-                    responders: Vec::new(),
-                });
+                return Some((plan, node));
             }
             sleep(ROUND_INTERVAL).await;
         }
@@ -99,12 +76,11 @@ impl Joiner {
     }
 
     /// Checks the releases of the peers of a member that has restarted with its data, and fetches the time. No seed has
-    /// to respond: all of them may be starting. Returns one address of each other node that has responded.
-    async fn check_peers(&self, plan: &BootstrapPlan) -> Result<Vec<String>, ExitReason> {
+    /// to respond: all of them may be starting.
+    async fn check_peers(&mut self, plan: &BootstrapPlan) -> Result<(), ExitReason> {
         let version = (self.map.as_ref()).map_or(plan.config.protocol, ClusterMap::protocol);
         let (_, responses) = self.begin_round().await;
         let mut seen = BTreeSet::from([(plan.cluster, self.client.bootstrapper().incarnation())]);
-        let mut responders = Vec::new();
         for (addr, response) in responses {
             if let Some(BootstrapResponse::Member {
                 incarnation,
@@ -117,10 +93,11 @@ impl Joiner {
                     upgrade::check_member(version, &health)?;
                     self.clock.advance_to(health.time);
                 }
-                responders.extend(seen.insert((cluster, incarnation)).then_some(addr));
+                let is_new = seen.insert((cluster, incarnation));
+                self.responders.extend(is_new.then_some(addr));
             }
         }
-        Ok(responders)
+        Ok(())
     }
 
     /// The seeds, and the peer addresses of the data directory.

@@ -1,6 +1,6 @@
 //! Sends bootstrap requests: while this node joins, and later to probe the other members.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
@@ -74,8 +74,8 @@ impl BootstrapClient {
         addr: &str,
         request: &BootstrapRequest,
     ) -> Option<BootstrapResponse> {
-        let deadline = Instant::now() + PEER_REQUEST_TIMEOUT;
-        send_over(&self.peers, addr, request, deadline).await.ok()
+        let response = send_over(&self.peers, addr, request, PEER_REQUEST_TIMEOUT);
+        response.await.ok()
     }
 
     /// The request that asks another node for its state, and for the owner of this node's name.
@@ -108,10 +108,9 @@ impl BootstrapClient {
     /// get a vote.
     pub(crate) async fn is_reachable(&self, incarnation: IncarnationId, addr: &str) -> bool {
         let request = self.discover_request();
-        let deadline = Instant::now() + REACHABILITY_TIMEOUT;
-        match send_over(&self.peers, addr, &request, deadline).await.ok() {
-            Some(BootstrapResponse::Unjoined(node)) => node.member.incarnation == incarnation,
-            Some(BootstrapResponse::Member {
+        match send_over(&self.peers, addr, &request, REACHABILITY_TIMEOUT).await {
+            Ok(BootstrapResponse::Unjoined(node)) => node.member.incarnation == incarnation,
+            Ok(BootstrapResponse::Member {
                 incarnation: theirs,
                 ..
             }) => theirs == incarnation,
@@ -127,9 +126,8 @@ impl BootstrapClient {
             name: name.to_owned(),
             abandoned: None,
         };
-        let deadline = Instant::now() + REACHABILITY_TIMEOUT;
         matches!(
-            send_over(&self.peers, &at.addr, &request, deadline).await,
+            send_over(&self.peers, &at.addr, &request, REACHABILITY_TIMEOUT).await,
             Ok(BootstrapResponse::Member { name: theirs, name_owner, .. })
                 if theirs == name && name_owner == Some(at.node)
         )
@@ -158,7 +156,7 @@ pub(crate) async fn send_over(
     peers: &Peers,
     addr: &str,
     request: &BootstrapRequest,
-    deadline: Instant,
+    time: Duration,
 ) -> Result<BootstrapResponse, TransportError> {
     let to = Address {
         node: NodeId::NONE,
@@ -169,7 +167,7 @@ pub(crate) async fn send_over(
         epoch: Epoch::FIRST,
         body: encode(request),
     };
-    let response = peers.call(&to, request, deadline).await;
+    let response = peers.call(&to, request, Instant::now() + time).await;
     let response = response.inspect_err(|error| tracing::debug!(addr, %error, "no response"))?;
     decode(&response).ok_or(TransportError::Failed)
 }

@@ -10,10 +10,9 @@
 //! A node that *yields* restarts, sets its files aside, and joins the successor empty. If the successor has removed its
 //! name or given the name to another node, it exits and keeps its files.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
 
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
@@ -22,7 +21,9 @@ use crate::{
     limits::PEER_REQUEST_TIMEOUT,
     node::{
         context::Context,
+        disk::AddressHistory,
         lifecycle::{ExitReason, Lifecycle},
+        membership::{join::Joiner, relocation::has_moved_on},
         messages::bootstrap_client::{BootstrapClient, send_over},
     },
     recovery::{RecoveryRequest, Report},
@@ -50,16 +51,12 @@ pub(super) async fn ask(
     addr: &str,
     request: RecoveryRequest,
 ) -> Result<Report, TransportError> {
-    let (request, now) = (BootstrapRequest::Recovery(request), Instant::now());
     // A step may sync a file twice.
-    match send_over(
-        &client.anonymous,
-        addr,
-        &request,
-        now + 3 * PEER_REQUEST_TIMEOUT,
-    )
-    .await?
-    {
+    let (request, time) = (
+        BootstrapRequest::Recovery(request),
+        3 * PEER_REQUEST_TIMEOUT,
+    );
+    match send_over(&client.anonymous, addr, &request, time).await? {
         BootstrapResponse::Report(report) => Ok(*report),
         _ => Err(TransportError::Failed),
     }
@@ -72,11 +69,8 @@ impl Neighbor {
     }
 
     async fn find(client: &BootstrapClient, addr: String) -> Option<Self> {
-        let (request, deadline) = (
-            client.discover_request(),
-            Instant::now() + PEER_REQUEST_TIMEOUT,
-        );
-        let response = send_over(&client.anonymous, &addr, &request, deadline).await;
+        let request = client.discover_request();
+        let response = send_over(&client.anonymous, &addr, &request, PEER_REQUEST_TIMEOUT).await;
         let Ok(BootstrapResponse::Member { name, cluster, .. }) = response else {
             return None;
         };
@@ -140,10 +134,8 @@ fn yield_to(
         at = addr,
         "the cluster was recovered apart from this node, whose data no longer counts"
     );
-    let (reason, barred) = (
-        exit_of_old_node(successor, me, &client.info),
-        successor.barred_nodes(),
-    );
+    let reason = exit_of_old_node(successor, me, &client.info);
+    let barred = successor.barred_nodes();
     let others = successor
         .addresses()
         .filter(|to| !barred.contains(&to.node));
@@ -161,14 +153,14 @@ fn yield_to(
     reason
 }
 
-/// Checks that the node `me` may start from its `own` map, before it starts any replica. `responders` are the addresses
-/// of running members, and `seeds` those of its configuration. Returns the newest map of its side.
+/// Checks that the node `me` may start from its `own` map, before it starts any replica. Returns the newest map of its side.
 pub(in crate::node) async fn check_restart(
-    (client, lifecycle): (&BootstrapClient, &Lifecycle),
+    joiner: &Joiner,
     (me, own): (NodeId, &ClusterMap),
-    (responders, seeds): (Vec<String>, &[String]),
+    history: &AddressHistory,
 ) -> Result<Option<ClusterMap>, ExitReason> {
-    let neighbors = Neighbor::find_all(client, responders).await;
+    let (client, seeds) = (&*joiner.client, &joiner.config.seeds);
+    let neighbors = Neighbor::find_all(client, joiner.responders.clone()).await;
     let of_side = |side| {
         neighbors
             .iter()
@@ -180,7 +172,7 @@ pub(in crate::node) async fn check_restart(
     if let Some(successor) = successors().next()
         && !(is_frozen && successors().any(|(_, map)| map.has_admitted(own, me)))
     {
-        return Err(yield_to(successor, me, client, lifecycle));
+        return Err(yield_to(successor, me, client, &joiner.lifecycle));
     }
     // Old nodes whose names are removed or taken stop nobody: they exit when they meet this node.
     let would_rejoin = |it: &Report| exit_of_old_node(own, it.node, &it.info) == ExitReason::Rejoin;
@@ -195,7 +187,15 @@ pub(in crate::node) async fn check_restart(
         return Err(ExitReason::OtherCluster { ours, theirs });
     }
     let maps = of_side(Side::Own).filter_map(|it| Some(it.map.clone()?.1));
-    Ok(maps.max_by_key(ClusterMap::revision))
+    let newest = maps.max_by_key(ClusterMap::revision);
+    if newest.iter().any(|map| has_moved_on(map, me, history)) {
+        return Err(ExitReason::MovedOn);
+    }
+    if client.disk.as_ref().is_some_and(|disk| disk.is_evicted()) {
+        let eviction = newest.and_then(|map| ExitReason::of_eviction(&map, me, &client.info.name));
+        return Err(eviction.unwrap_or(ExitReason::Removed));
+    }
+    Ok(newest)
 }
 
 impl Context {
@@ -207,13 +207,11 @@ impl Context {
             let (up, silent): (Vec<_>, Vec<_>) = nodes
                 .filter_map(|to| groups.addresses.locate(&to))
                 .partition(|to| self.peer_health.borrow().reports.contains_key(&to.node));
-            let mut addresses: Vec<_> = silent.into_iter().map(|to| to.addr).collect();
-            addresses.extend(self.config.seeds.clone());
+            let listed = silent.into_iter().map(|to| to.addr);
+            let mut addresses: BTreeSet<_> = listed.chain(self.config.seeds.clone()).collect();
             addresses
                 .retain(|it| *it != groups.info.peer_addr && up.iter().all(|to| to.addr != *it));
-            addresses.sort();
-            addresses.dedup();
-            let neighbors = Neighbor::find_all(&self.client, addresses).await;
+            let neighbors = Neighbor::find_all(&self.client, Vec::from_iter(addresses)).await;
             let has_majority = 2 * (up.len() + 1) > groups.map(|map| map.members().len());
             let others = self.meet(&neighbors, has_majority).await;
             if !others.is_empty() && others != *self.health.other_sides.borrow() {

@@ -59,8 +59,8 @@ impl Resharder {
         let is_free = || slot.is_unused_in(epoch) && slot.replica().is_none();
         if is_free() {
             let fence = slot.fence().await;
-            if is_free() && !self.admin.local_shards.lifecycle.is_stopping() {
-                match self.factory.start_shard(child, epoch, id).await {
+            if is_free() && !self.context.lifecycle.is_stopping() {
+                match self.context.factory.start_shard(child, epoch, id).await {
                     Ok(replica) => {
                         // Initialize the replica before any message can reach it. After a vote it could not write the
                         // membership.

@@ -23,10 +23,11 @@ use trandb_database::task;
 use trandb_engine::{Command, Reply, SplitCommand};
 
 use super::{
+    context::Context,
     health::standstill::Standstill,
     membership::admin::Admin,
     messages::shard_response::ShardResponse,
-    replicas::{factory::ReplicaFactory, groups::Groups, replica::Replica},
+    replicas::{groups::Groups, replica::Replica},
     requests::router::Router,
 };
 use crate::group::RaftGroup;
@@ -45,24 +46,17 @@ struct Resharder {
     groups: Arc<Groups>,
     admin: Admin,
     router: Router,
-    factory: Arc<ReplicaFactory>,
-    random: Arc<dyn Fn() -> u128 + Send + Sync>,
+    context: Arc<Context>,
 }
 
 /// Spawns the loops, which run until the node stops.
-pub(super) fn spawn(
-    admin: Admin,
-    router: Router,
-    factory: Arc<ReplicaFactory>,
-    random: Arc<dyn Fn() -> u128 + Send + Sync>,
-) {
-    let groups = Arc::clone(&admin.groups);
+pub(super) fn spawn(context: Arc<Context>, admin: Admin, router: Router) {
+    let groups = Arc::clone(&context.groups);
     let resharder = Resharder {
         groups,
         admin,
         router,
-        factory,
-        random,
+        context,
     };
     task::spawn(async move {
         tokio::join!(biased; resharder.found_children(), resharder.split_shards(), resharder.keep_up());
@@ -71,12 +65,12 @@ pub(super) fn spawn(
 
 impl Resharder {
     fn standstill(&self) -> &Standstill {
-        &self.admin.local_shards.health.resharding
+        &self.context.health.resharding
     }
 
     /// Waits for the next round. Returns `false` if the node stops.
     async fn next_round(&self, interval: Duration) -> bool {
-        self.admin.local_shards.lifecycle.next_round(interval).await
+        self.context.lifecycle.next_round(interval).await
     }
 
     /// Runs a step at a replica that leads. Returns `None` without a reply.

@@ -49,7 +49,7 @@ impl Resharder {
         }
         // An abort by id does not name its home, so the child gets a copy of every such abort.
         let aborts = parent.read_with(|replica| replica.shard().memory_use().aborts);
-        let memory = self.admin.local_shards.health.memory.budget.report();
+        let memory = self.context.health.memory.budget.report();
         if !memory.has_room_for_aborts(aborts, layout.count().saturating_add(1)) {
             return Err(SplitObstacle::AbortsFull);
         }
@@ -77,7 +77,7 @@ impl Resharder {
             .replica(child)
             .map(|group| fewest(&group.status().membership.voters));
         let elsewhere = self
-            .admin
+            .context
             .peer_health
             .borrow()
             .leader(child)

@@ -83,7 +83,7 @@ impl Resharder {
                         parent,
                         split: layout.next_split(),
                         partitioning,
-                        attempt: AttemptId((self.random)()),
+                        attempt: AttemptId((self.context.config.random)()),
                         pending: None,
                     };
                     run.run().await;
@@ -123,7 +123,7 @@ impl Run<'_> {
                     .meet(SplitObstacle::NoRoom(child));
                 tracing::warn!(%shard, %child, "a split waits: a node lacks the memory or the disk space for the new shard");
                 // Begin another run to empty the child. That frees the child's memory for clients during the pause.
-                self.attempt = AttemptId((self.resharder.random)());
+                self.attempt = AttemptId((self.resharder.context.config.random)());
                 let _ = self.begin().await;
                 self.parent
                     .update_local_state(|replica| replica.shard_mut().end_copy());
@@ -157,14 +157,7 @@ impl Run<'_> {
     /// Starts the run at the parent, and empties the child.
     async fn begin(&mut self) -> Result<(), Stop> {
         let (attempt, split) = (self.attempt, self.split);
-        let memory_limit = self
-            .resharder
-            .admin
-            .local_shards
-            .health
-            .memory
-            .budget
-            .limit();
+        let memory_limit = self.resharder.context.health.memory.budget.limit();
         let outcome_budget = outcome_bytes(memory_limit, split.child.modulus);
         let begin = SplitCommand::Begin {
             attempt,
@@ -215,7 +208,7 @@ impl Run<'_> {
 
     /// Freezes the moving keys, completes the child, and decides.
     async fn hand_over(&mut self, grant_wait: Duration) -> Result<(), Stop> {
-        let (began, clock) = (Instant::now(), &self.resharder.admin.local_shards.clock);
+        let (began, clock) = (Instant::now(), &self.resharder.context.clock);
         let (deadline, expires) = (began + FREEZE_TIMEOUT, clock.now().after(FREEZE_LIFETIME));
         let mut grant_by = None;
         loop {

@@ -77,7 +77,7 @@ impl Resharder {
             self.propose(group, confirm, deadline).await;
         } else if has_leftovers {
             let sweep = SplitCommand::Sweep {
-                now: self.admin.local_shards.clock.now(),
+                now: self.context.clock.now(),
             };
             if self.propose(group, sweep, deadline).await == Some(Reply::Ack) {
                 give_way(began).await;
