@@ -8,6 +8,7 @@ mod model;
 mod paths;
 mod real_disk;
 mod reserve;
+mod set_aside;
 mod threads;
 
 /// Snapshots are written and loaded by several threads.
