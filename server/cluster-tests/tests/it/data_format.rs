@@ -1,4 +1,6 @@
 //! The directories of nodes in `tests/data_format`, one for each released format. They never change.
+//!
+//! The same holds for the recorded encodings of protocol version 14.
 
 use std::{
     fs,
@@ -10,13 +12,14 @@ use std::{
 
 use tokio::{net::TcpListener, time::Instant};
 use trandb_cluster::{
-    bootstrap::ClusterConfig,
-    cluster_map::NodeInfo,
+    bootstrap::{BootstrapRequest, ClusterConfig},
+    cluster_map::{ClusterMap, MapCommand, NodeInfo, WholeMap},
     group::Settings,
-    ids::ClusterId,
+    ids::{ClusterId, NodeId},
     node::{Config, Node, RecoveryMode, Router, StoredNode},
     peer::network::Tcp,
-    protocol::SUPPORTED,
+    protocol::{SUCCESSORS, SUPPORTED},
+    recovery::RecoveryRequest,
 };
 use trandb_common::{Key, Partitioning, Value, Version};
 use trandb_engine::{
@@ -109,6 +112,55 @@ async fn node_of_format_1_opens() {
             router.read(SHARD, &key, deadline()).await,
             Ok(ReadReply::Done(Some(found)))
         );
+    }
+}
+
+/// The map of a successor with all tagged fields. Node 2 is old.
+const MAP_OF_VERSION_14: &[u8] = include_bytes!("../data_format/14.map");
+
+#[test]
+fn map_of_version_14_keeps_its_encoding() {
+    let map = ClusterMap::decode(MAP_OF_VERSION_14).expect("a map");
+    assert_eq!(map.protocol(), SUCCESSORS);
+    assert_eq!([1, 2].map(|node| map.is_old(NodeId(node))), [false, true]);
+    assert_eq!(map.encode(), MAP_OF_VERSION_14);
+
+    let adopt = BootstrapRequest::Recovery(RecoveryRequest::Adopt(WholeMap(Box::new(map))));
+    let recorded = postcard::to_stdvec(&(6_u8, 2_u8, MAP_OF_VERSION_14));
+    assert_eq!(postcard::to_stdvec(&adopt), recorded);
+}
+
+#[test]
+fn commands_and_requests_of_version_14_keep_their_encodings() {
+    let info = NodeInfo {
+        name: "n".to_owned(),
+        peer_addr: "p".to_owned(),
+        client_addr: "c".to_owned(),
+        zone: "z".to_owned(),
+    };
+    for (command, recorded) in [
+        (MapCommand::RaiseEpoch, &b"\x14"[..]),
+        (
+            MapCommand::Announce(NodeId(3), 5, None),
+            b"\x16\x03\x05\x00",
+        ),
+        (
+            MapCommand::Announce(NodeId(3), 5, Some(info)),
+            b"\x16\x03\x05\x01\x01n\x01p\x01c\x01z",
+        ),
+        (MapCommand::LeaveBehind([NodeId(3)].into()), b"\x17\x01\x03"),
+    ] {
+        assert_eq!(postcard::to_stdvec(&command).expect("encoded"), recorded);
+    }
+    for (request, recorded) in [
+        (RecoveryRequest::Report, &[6, 0][..]),
+        (
+            RecoveryRequest::Freeze(ClusterId(9), NodeId(3)),
+            &[6, 1, 9, 3],
+        ),
+    ] {
+        let request = BootstrapRequest::Recovery(request);
+        assert_eq!(postcard::to_stdvec(&request).expect("encoded"), recorded);
     }
 }
 

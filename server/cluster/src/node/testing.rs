@@ -19,6 +19,7 @@ use super::{
     replicas::replica::Replica,
 };
 use crate::{
+    bootstrap::BootstrapRequest,
     cluster_map::ClusterMap,
     codec::decode,
     group::{ChangeError, Group as _, RaftGroup, ReplicaId},
@@ -175,4 +176,9 @@ pub fn is_shard_request(group: GroupId, body: &[u8]) -> bool {
             decode(body),
             Some(PeerRequest::ConfirmingRead(..) | PeerRequest::Shard(_))
         )
+}
+
+/// Whether a request between nodes is a step of a recovery, which the previous release cannot decode.
+pub fn is_recovery_request(group: GroupId, body: &[u8]) -> bool {
+    group == GroupId::BOOTSTRAP && matches!(decode(body), Some(BootstrapRequest::Recovery(_)))
 }

@@ -4,6 +4,7 @@
 //! shard 0 by machine 1.
 
 use std::{
+    collections::BTreeSet,
     num::{NonZeroU8, NonZeroU16},
     sync::{
         Arc,
@@ -27,6 +28,7 @@ use trandb_cluster::{
     bootstrap::{ClusterConfig, JOIN_ONLY},
     cluster_map::{ClusterMap, NodeInfo},
     group::Settings,
+    ids::ClusterId,
     node::{
         AdminError, Config, ExitReason, GroupStatus, Node, NodeStatus, RecoveredGroup,
         RecoveryMode, RequestError, Router, StoredNode, StoredReplica, read_replicas,
@@ -118,6 +120,14 @@ pub(super) fn read_directory(disk: SimulatedDisk) -> Vec<StoredReplica> {
         ..JournalOptions::default()
     };
     read_replicas(&directory, options).expect("a whole directory")
+}
+
+/// The keys and values on the disk of a node that does not run, without those in its checkpoints.
+pub(super) fn read_rows(disk: SimulatedDisk) -> BTreeSet<(Key, String)> {
+    let replicas = read_directory(disk);
+    let rows = replicas.iter().flat_map(StoredReplica::rows);
+    let text = |value: Value| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    rows.map(|row| (row.key, text(row.found.value))).collect()
 }
 
 fn node_info(machine: usize) -> NodeInfo {
@@ -254,7 +264,7 @@ impl Cluster {
     /// Starts the nodes that do not run.
     pub(super) fn start_all(&mut self) {
         for at in 0..self.machines.len() {
-            if self.machines[at].process.is_none() {
+            if !self.is_running(at) {
                 self.start(at);
             }
         }
@@ -288,6 +298,36 @@ impl Cluster {
         self.crash(&[at]);
     }
 
+    /// Restarts the nodes that ask for it, as their servers do.
+    pub(super) async fn restart_yielding(&mut self) {
+        for at in 0..self.machines.len() {
+            if self.is_running(at) && self.exit_reason(at) == Some(ExitReason::Rejoin) {
+                let successor = self.node(at).successor().expect("addresses").to_owned();
+                self.stop(at).await;
+                if self.machines[at].disk.is_none() {
+                    self.machines[at].config.join_successor(&successor);
+                }
+                self.start(at);
+            }
+        }
+    }
+
+    /// Starts old nodes unless they run, waits until they yield, and restarts them.
+    pub(super) async fn rejoin(&mut self, machines: &[usize]) {
+        for at in machines {
+            if !self.is_running(*at) {
+                self.start(*at);
+            }
+            assert_eq!(self.await_exit(*at).await, ExitReason::Rejoin, "at {at}");
+        }
+        self.restart_yielding().await;
+    }
+
+    pub(super) async fn await_exit(&self, at: usize) -> ExitReason {
+        within(20, "the node exits", || self.exit_reason(at).is_some()).await;
+        self.node(at).exit_reason().await
+    }
+
     /// Waits until all running nodes are ready, and all groups have the voters and leaders of the map.
     pub(super) async fn settle(&self) {
         let is_settled = |node: &Node| {
@@ -308,6 +348,10 @@ impl Cluster {
         .await;
     }
 
+    pub(super) fn is_running(&self, at: usize) -> bool {
+        self.machines[at].process.is_some()
+    }
+
     pub(super) fn node(&self, at: usize) -> &Node {
         let process = self.machines[at].process.as_ref();
         &process.expect("a running node").node
@@ -315,6 +359,25 @@ impl Cluster {
 
     pub(super) fn disk(&self, at: usize) -> &SimulatedDisk {
         self.machines[at].disk.as_ref().expect("a disk")
+    }
+
+    /// Copies of the checkpoints on a machine's disk.
+    pub(super) fn checkpoints(&self, at: usize) -> Vec<SimulatedDisk> {
+        let disk = self.disk(at).duplicate();
+        disk.restart_process();
+        let directory = DataDir::on_disk(Arc::new(disk.clone())).expect("a directory");
+        let copy = |path: &String| disk.duplicate_folder(path.trim_start_matches("simulated/"));
+        directory.checkpoints().iter().map(copy).collect()
+    }
+
+    /// The keys and values in the checkpoints of a machine.
+    pub(super) fn set_aside(&self, at: usize) -> BTreeSet<(Key, String)> {
+        let checkpoints = self.checkpoints(at).into_iter();
+        checkpoints.flat_map(read_rows).collect()
+    }
+
+    pub(super) fn id(&self, at: usize) -> ClusterId {
+        self.status(at).me.cluster
     }
 
     pub(super) fn router(&self, at: usize) -> &Router {
@@ -362,6 +425,15 @@ impl Cluster {
         self.node(at).recover(&dead, &[], after(10)).await
     }
 
+    pub(super) async fn plan(
+        &self,
+        at: usize,
+        dead: &[usize],
+    ) -> Result<wire::RecoveryPlan, AdminError> {
+        let dead: Vec<_> = dead.iter().copied().map(name).collect();
+        self.node(at).plan_recovery(&dead, &[]).await
+    }
+
     /// Sends a command once, and waits for a second at most.
     pub(super) async fn execute(
         &self,
@@ -402,6 +474,20 @@ impl Cluster {
     pub(super) async fn read(&self, at: usize, name: &str) -> VersionedValue {
         let found = self.try_read(at, name, 10).await.expect("a leader");
         found.expect("the key exists")
+    }
+
+    /// Fails unless a node reads `text` in the key `k`.
+    pub(super) async fn assert_serves(&self, at: usize, text: &str) {
+        assert_eq!(self.read(at, "k").await.value, value(text), "at {at}");
+    }
+
+    /// Fails if a node serves a read or a write. It need not have joined.
+    pub(super) async fn assert_serves_nothing(&self, at: usize) {
+        if self.node(at).router().is_some() {
+            self.assert_unavailable(at).await;
+            assert!(self.execute(at, &put("k", "refused")).await.is_err());
+        }
+        assert!(!self.is_ready(at));
     }
 
     /// Fails unless a node refuses reads for three seconds.

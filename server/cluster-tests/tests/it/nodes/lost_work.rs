@@ -113,7 +113,7 @@ async fn export_has_every_prepared_write() {
 #[tokio::test(start_paused = true)]
 async fn node_that_has_missed_a_split_asks_the_child() {
     let mut cluster = recovered().await;
-    cluster.start_all();
+    cluster.rejoin(&[0, 1]).await;
     cluster.settle().await;
     assert_eq!(cluster.reshard(2, 2).await, Ok(()));
     cluster.await_shards(&[0, 1, 2], 2).await;
@@ -145,7 +145,7 @@ async fn returning_node_does_not_move_the_time() {
     cluster.crash(&[0, 1]);
     cluster.join(2).await;
     cluster.recover(2, &[0, 1]).await.expect("recovered");
-    cluster.start_all();
+    cluster.rejoin(&[0, 1]).await;
     cluster.settle().await;
     sleep(Duration::from_secs(3)).await;
     assert!(cluster.node(2).clock().now() < later);

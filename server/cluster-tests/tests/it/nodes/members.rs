@@ -4,6 +4,7 @@ use std::{num::NonZeroU8, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use trandb_common::wire::cluster::MemberState;
+use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_storage::Fsync;
 
 use super::cluster::{
@@ -107,8 +108,34 @@ async fn stop_without_a_majority_waits_for_no_election() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_leave_and_late_return_change_nothing() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    let (node, info) = (NodeId(3), cluster.machines[2].config.info.clone());
+    let assert_ignores = |cluster: &Cluster, late: MapCommand| {
+        let mut map = cluster.node(0).map().expect("a member");
+        let before = map.clone();
+        let _ = map.apply(&late);
+        assert_eq!(map, before, "{late:?}");
+    };
+    let is = |cluster: &Cluster, state| cluster.member(0, 2).state == state;
+    for process in 1..=2 {
+        cluster.stop(2).await;
+        within(2, "it has left", || is(&cluster, MemberState::Left)).await;
+        assert_ignores(
+            &cluster,
+            MapCommand::Announce(node, process, Some(info.clone())),
+        );
+        cluster.start(2);
+        within(10, "it is back", || is(&cluster, MemberState::Up)).await;
+        assert_ignores(&cluster, MapCommand::Announce(node, process, None));
+    }
+}
+
+/// A leave names no process at that version.
+#[tokio::test(start_paused = true)]
 async fn running_node_is_up_whenever_its_leave_arrives() {
     let cluster = Cluster::new(4).with_shards(2, 3).on_disks(Fsync::Always);
+    let cluster = cluster.with(|config| config.cluster.protocol = CLUSTER_EPOCHS);
     let mut cluster = cluster.run().await;
     for (at, delay_ms) in [(0, 0), (1, 700), (3, 5_000)] {
         let before = cluster.member(2, at);

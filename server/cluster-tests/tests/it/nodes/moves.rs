@@ -1,6 +1,10 @@
 //! Nodes at new addresses, and copies of directories.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use trandb_common::wire::cluster::MemberState;
+use trandb_database::protocol::{CLUSTER_EPOCHS, ProtocolVersion, SUCCESSORS};
 use trandb_storage::Fsync;
 
 use super::cluster::{Cluster, throughout, value, within};
@@ -88,5 +92,131 @@ async fn copied_cluster_never_calls_its_original() {
         })
         .await;
         cluster.crash(&copies);
+    }
+}
+
+/// Starts a cluster, and copies of its first `count` nodes at other addresses, as the machines from 3 on.
+async fn with_copies(count: usize, version: ProtocolVersion) -> Cluster {
+    let cluster = Cluster::new(3).with(|config| config.cluster.protocol = version);
+    let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+    cluster.write(0, "k", "common").await;
+    sleep(Duration::from_secs(1)).await;
+    let seeds: Vec<_> = (0..count).map(|it| format!("copy{it}:8081")).collect();
+    for original in 0..count {
+        let copy = cluster.copy(original);
+        cluster.disk(copy).restart_process();
+        let config = &mut cluster.machines[copy].config;
+        (config.info.peer_addr, config.seeds) = (seeds[original].clone(), seeds.clone());
+        cluster.join(copy).await;
+    }
+    cluster.write(0, "k", "original").await;
+    cluster
+}
+
+/// Starts a new node whose seeds are those of the copies.
+fn add_to_copies(cluster: &mut Cluster) -> usize {
+    let new = cluster.add();
+    cluster.machines[new].config.seeds = cluster.machines[3].config.seeds.clone();
+    cluster.start(new);
+    new
+}
+
+async fn assert_original_is_unharmed(cluster: &Cluster) {
+    sleep(Duration::from_secs(20)).await;
+    for at in 0..3 {
+        assert_eq!(cluster.exit_reason(at), None);
+        cluster.assert_serves(at, "original").await;
+        let addr = &cluster.machines[at].config.info.peer_addr;
+        let mut copies = 3..cluster.machines.len();
+        assert_eq!(
+            copies.find(|it| cluster.network.has_dialed(*it, addr)),
+            None
+        );
+    }
+}
+
+/// One copy needs a recovery, and two have a majority without one.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_join_a_copy_never_call_its_original() {
+    for (count, version) in [(1, CLUSTER_EPOCHS), (1, SUCCESSORS), (2, SUCCESSORS)] {
+        let mut cluster = with_copies(count, version).await;
+        if count == 1 {
+            cluster.recover(3, &[1, 2]).await.expect("recovered");
+        }
+        cluster.write(3, "k", "copy").await;
+        let new = add_to_copies(&mut cluster);
+        within(20, "the new node is ready", || cluster.is_ready(new)).await;
+        assert_original_is_unharmed(&cluster).await;
+        cluster.assert_serves(new, "copy").await;
+    }
+}
+
+/// The map of that version has no place for the addresses that the copy has left behind.
+#[tokio::test(start_paused = true)]
+async fn copy_at_a_held_version_adds_no_node_while_it_lists_an_original() {
+    let mut cluster = with_copies(2, CLUSTER_EPOCHS).await;
+    cluster.write(3, "k", "copy").await;
+    let new = add_to_copies(&mut cluster);
+    assert_original_is_unharmed(&cluster).await;
+    assert_eq!(cluster.node(new).status(), None);
+}
+
+/// An operator has given the original a seed of the rehearsal.
+#[tokio::test(start_paused = true)]
+async fn running_original_does_not_yield_to_a_recovered_copy_among_its_seeds() {
+    let mut cluster = with_copies(1, SUCCESSORS).await;
+    cluster.stop(1).await;
+    cluster.machines[1]
+        .config
+        .seeds
+        .push("copy0:8081".to_owned());
+    cluster.join(1).await;
+    cluster.recover(3, &[1, 2]).await.expect("recovered");
+    assert_original_is_unharmed(&cluster).await;
+}
+
+/// The founders have left, but old copies of their directories still have a majority.
+#[tokio::test(start_paused = true)]
+async fn old_copies_of_former_members_change_nothing() {
+    for starts_apart in [false, true] {
+        let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+        let former = [1, 2];
+        let copies = former.map(|at| cluster.copy(at));
+        for at in copies {
+            cluster.disk(at).restart_process();
+        }
+        for at in former {
+            cluster.remove(0, at).await;
+            within(20, "the node exits", || cluster.exit_reason(at).is_some()).await;
+            cluster.crash(&[at]);
+        }
+        within(30, "the nodes have departed", || {
+            cluster.status(0).departing.is_empty()
+        })
+        .await;
+        cluster.write(0, "k", "first").await;
+
+        if starts_apart {
+            cluster.network.isolate(&[0]);
+            // Each election raises their term.
+            for _ in 0..4 {
+                for at in copies {
+                    cluster.join(at).await;
+                }
+                cluster.write(copies[0], "k", "second").await;
+                cluster.crash(&copies);
+            }
+        }
+        for at in copies {
+            cluster.start(at);
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(cluster.node(copies[0]).is_evicted(), !starts_apart);
+        cluster.network.heal();
+        sleep(Duration::from_secs(5)).await;
+        for at in copies {
+            assert_eq!(cluster.await_exit(at).await, ExitReason::Removed);
+        }
+        cluster.assert_serves(0, "first").await;
     }
 }

@@ -18,7 +18,7 @@ use tokio::{
 
 use trandb_cluster::{
     ids::GroupId,
-    node::testing::needs_version_13,
+    node::testing::is_recovery_request,
     peer::{
         frame::{Decoder, Encoder, Message},
         network::{Accept, Network},
@@ -47,8 +47,6 @@ struct Partition {
     bridge: Option<usize>,
     /// A machine that can call the others, but that nobody can call.
     firewalled: Option<usize>,
-    /// A machine that answers, but can call nobody.
-    muted: Option<usize>,
 }
 
 #[derive(Default)]
@@ -62,7 +60,7 @@ struct State {
     message_count: u32,
     /// A machine that is far from all others.
     far: Option<usize>,
-    /// A machine that cannot decode the requests of version 13.
+    /// A machine that cannot decode the requests of a recovery.
     earlier_release: Option<usize>,
 }
 
@@ -119,12 +117,6 @@ impl Switch {
             .send_modify(|partition| partition.firewalled = Some(machine));
     }
 
-    /// Holds back the connections that `machine` opens.
-    pub(super) fn block_calls_from(&self, machine: usize) {
-        self.partition
-            .send_modify(|partition| partition.muted = Some(machine));
-    }
-
     /// Ends the partition.
     pub(super) fn heal(&self) {
         self.isolate(&[]);
@@ -135,12 +127,7 @@ impl Switch {
         self.state().far = Some(machine);
     }
 
-    /// Ends the distance for later connections.
-    pub(super) fn move_back(&self) {
-        self.state().far = None;
-    }
-
-    /// Makes the requests of version 13 undecodable for the later connections to `machine`, as for an earlier release.
+    /// Makes the requests of a recovery undecodable for the later connections to `machine`, as for an earlier release.
     pub(super) fn set_earlier_release(&self, machine: Option<usize>) {
         self.state().earlier_release = machine;
     }
@@ -169,12 +156,10 @@ impl Switch {
                  isolated,
                  bridge,
                  firewalled,
-                 muted,
              }| {
                 let is_bridged = [Some(a), Some(b)].contains(bridge);
                 (is_bridged || isolated.contains(&a) == isolated.contains(&b))
                     && *firewalled != Some(b)
-                    && *muted != Some(a)
             },
         );
         drop(link.await);
@@ -261,8 +246,8 @@ async fn delay(
     tokio::try_join!(receive, send).map(drop)
 }
 
-/// Passes `stream` on, with an unknown variant in place of each request of version 13 that arrives through it.
-fn without_version_13(stream: DuplexStream) -> DuplexStream {
+/// Passes `stream` on, with an unknown variant in place of each request of a recovery that arrives through it.
+fn without_recoveries(stream: DuplexStream) -> DuplexStream {
     let (outer, inner) = duplex(PACKET_BYTES);
     let [(mut caller, mut to_caller), (mut callee, mut to_callee)] = [stream, inner].map(split);
     tokio::spawn(async move {
@@ -271,7 +256,7 @@ fn without_version_13(stream: DuplexStream) -> DuplexStream {
             while caller.read_buf(&mut unread).await? > 0 {
                 while let Some(mut message) = decoder.decode(&mut unread).expect("a frame") {
                     if let Message::Request { group, body, .. } = &mut message
-                        && needs_version_13(*group, body)
+                        && is_recovery_request(*group, body)
                     {
                         *body = Bytes::from_static(&[127]);
                     }
@@ -331,7 +316,7 @@ impl Network for Port {
             delayed(a)
         };
         let is_earlier = switch.state().earlier_release == Some(callee.machine);
-        let a = if is_earlier { without_version_13(a) } else { a };
+        let a = if is_earlier { without_recoveries(a) } else { a };
         tokio::spawn(switch.relay([caller, callee], [a, b]));
         Ok(near)
     }

@@ -24,6 +24,7 @@ use trandb_cluster::{
         frame::{Hello, Message, VERSION},
         network::Tcp,
     },
+    timeline::TimelineId,
     timeline::TimelinePoint,
     transport::{Address, Handler, Refusal, Request, Transport as _, TransportError},
 };
@@ -239,13 +240,13 @@ async fn bootstrapped_nodes_call_as_members() {
         .await;
     assert_eq!(response, Ok(Bytes::from("0 to 65535")));
 
-    here.assign(member(2)).expect("unassigned");
+    here.assign(member(2), TimelineId::default());
     let error = peers
         .call(&address(2, &addr), request(""), generous_deadline())
         .await;
     assert_eq!(error, Err(Refusal::BootstrapOnly.into()));
 
-    caller.assign(member(1)).expect("unassigned");
+    caller.assign(member(1), TimelineId::default());
     let response = peers
         .call(&address(2, &addr), request(""), generous_deadline())
         .await;
