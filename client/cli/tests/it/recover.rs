@@ -75,14 +75,14 @@ fn plan_is_printed_and_changes_nothing() {
     assert_eq!(
         String::from_utf8_lossy(&ran.stdout),
         "\
-survivor  replica                   groups
-n1        EMPTY: ALL KEYS ARE LOST  3
-n1        current 12 seconds ago    members 0-2 4-6 8-255
-n4        of unknown age            7
+survivor  replica                     groups
+n1        EMPTY: ALL KEYS ARE LOST    shards 3
+n1        current 12 seconds ago      members, shards 0-2, 4-6, 8-255
+n4        of unknown age (restarted)  shards 7
 
 Writes that the survivors lack are lost, even if they were acknowledged.
 These nodes can only return empty: n2 n3
-A resharding is undone, with all writes to these new shards: 256-257
+A resharding is undone, with all writes to the new shards 256-257
 The protocol version rises: the cluster cannot go back to the previous release.
 
 "
@@ -100,7 +100,7 @@ fn recovery_prints_its_effects_and_the_next_steps() {
     let n1 = node(Some(1), |_| {});
     let text = recover(&[&n1], "n2 n&3 --allow-empty 3 --yes").ok();
     for part in [
-        "\nRecovered groups: members 3\n",
+        "\nRecovered: members, shards 3\n",
         "previous release",
         "`trandb cluster remove NAME`",
     ] {

@@ -156,7 +156,7 @@ function* clusterFindings(cluster, shards, missing) {
   // The findings of this node name its own disk and memory.
   const me = cluster.members.find(({ node }) => node === cluster.node)?.name;
   for (const { member, kind, detail, remedy } of cluster.problems ?? []) {
-    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags", "transfer_fails", "other_cluster"].includes(kind);
+    const isOnlyInCluster = ["shards_declined", "resharding_stalled", "copy_fails", "node_cut_off", "replica_lags", "transfer_fails", "other_cluster", "recovery_unfinished"].includes(kind);
     const isEffect = missing?.tone === "problem" && ["removed_voter_down", "resharding_stalled", "replica_lags"].includes(kind);
     if ((member !== me || isOnlyInCluster) && !isEffect) yield finding("problem", `Node ${visible(member)}: ${detail}.`, remedy);
   }

@@ -25,6 +25,12 @@ use crate::{
 
 const NEEDLESS: &str = "No group needs recovery: each has a leader, or can elect one.";
 
+const STILL_ANSWERS: &str =
+    "it answers clients. Leave its name out. If it is cut off, repair the network or stop it";
+
+const SEVERAL_CLUSTERS: &str =
+    "the endpoints belong to different clusters: name only the nodes of one in --endpoint";
+
 const NEXT_STEPS: &str = "Next steps:
 1. Start the dead nodes again, or add new nodes. Until then a shard may have only one copy.
 2. Run `trandb cluster remove NAME` for each dead node that will not return.
@@ -32,7 +38,7 @@ const NEXT_STEPS: &str = "Next steps:
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Names of the members that are down or have lost their data
+    /// Names of the members that are down or have lost their data. A number from the status column `node` works too
     #[arg(value_name = "DEAD")]
     dead: Vec<String>,
 
@@ -77,7 +83,7 @@ pub(crate) async fn recover(
         return print(context, NEEDLESS, &groups);
     }
     let shards = ranges(groups.iter().map(|group| group.shard).collect());
-    let text = format!("Recovered groups: {shards}\n\n{NEXT_STEPS}");
+    let text = format!("Recovered: {shards}\n\n{NEXT_STEPS}");
     print(context, text, &groups)
 }
 
@@ -115,10 +121,8 @@ async fn choose_endpoint(
     for (_, view) in nodes.iter().filter(|it| it.1.report.status.node.is_some()) {
         let is_same_cluster = view.report.status.cluster == chosen.1.report.status.cluster;
         let what = match (dead_name(view), is_same_cluster) {
-            (Some(name), true) => format!(
-                "{name} is not dead: it answers clients. Repair the network between the nodes, or stop {name}"
-            ),
-            (None, false) => "the endpoints belong to different clusters: name only the nodes of one in --endpoint".to_owned(),
+            (Some(name), true) => format!("{name} is not dead: {STILL_ANSWERS}"),
+            (None, false) => SEVERAL_CLUSTERS.to_owned(),
             _ => continue,
         };
         return Err(Failure::new(Exit::Refused, what));
@@ -152,7 +156,7 @@ fn describe(plan: &RecoveryPlan) -> String {
         let age = match group.age_ms.map(Duration::from_millis) {
             _ if group.empty => "EMPTY: ALL KEYS ARE LOST".to_owned(),
             Some(age) => format!("current {} ago", HumanDuration(age)),
-            None => "of unknown age".to_owned(),
+            None => "of unknown age (restarted)".to_owned(),
         };
         let survivor = escape::message(&group.survivor);
         rows.entry((survivor, age)).or_default().push(group.shard);
@@ -167,7 +171,7 @@ fn describe(plan: &RecoveryPlan) -> String {
     }
     if !plan.undone_shards.is_empty() {
         let shards = ranges(plan.undone_shards.iter().copied().map(Some).collect());
-        text += "A resharding is undone, with all writes to these new shards: ";
+        text += "A resharding is undone, with all writes to the new ";
         text = format!("{text}{shards}\n");
     }
     if plan.ends_rollback {
@@ -176,7 +180,7 @@ fn describe(plan: &RecoveryPlan) -> String {
     text
 }
 
-/// Formats groups as "members 0-3 7".
+/// Formats groups as "members, shards 0-3, 7".
 fn ranges(mut groups: Vec<Option<u16>>) -> String {
     groups.sort_unstable();
     let runs = groups.chunk_by(|a, b| a.is_some_and(|a| a.checked_add(1) == *b));
@@ -185,5 +189,9 @@ fn ranges(mut groups: Vec<Option<u16>>) -> String {
         [Some(shard)] => shard.to_string(),
         _ => "members".to_owned(),
     });
-    runs.collect::<Vec<_>>().join(" ")
+    let mut text = runs.collect::<Vec<_>>().join(", ");
+    if let Some(first) = text.find(|it: char| it.is_ascii_digit()) {
+        text.insert_str(first, "shards ");
+    }
+    text
 }

@@ -50,6 +50,7 @@ const CHOOSE_A_SIDE: &str = "A recovery has left two clusters of this database, 
     clients to one, and stop the other: see \"Two clusters\" in docs/operating/recovery.md.";
 const TWO_SIDES: Check = Check::problem("several_clusters", CHOOSE_A_SIDE);
 const OTHER_CLUSTER: Check = Check::problem("other_cluster", CHOOSE_A_SIDE);
+const UNFINISHED: Check = Check::problem("recovery_unfinished", "Repeat `trandb cluster recover`.");
 const CHECKPOINT: Check = Check::warning("checkpoint", EXPORT_OR_DELETE);
 const NOT_READY: Check = Check::problem(
     "not_ready",
@@ -174,6 +175,7 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
 /// Marks the findings that only follow from other findings.
 pub(super) fn attribute_effects(report: &mut Report) {
     let of_no_leader = "not_ready transactions_in_doubt backup_overdue resharding_stalled";
+    report.attribute(&UNFINISHED, "no_leader node_cut_off node_down not_ready");
     report.attribute(&OTHER_CLUSTER, "node_down");
     report.attribute(&TWO_SIDES, "other_cluster");
     report.attribute(&NO_MAJORITY, of_no_leader);
@@ -260,6 +262,7 @@ fn node_problems(survey: &Survey, report: &mut Report) {
             "outcomes_full" => OUTCOMES_FULL,
             "replica_lags" => LAGGING,
             "other_cluster" => OTHER_CLUSTER,
+            "recovery_unfinished" => UNFINISHED,
             _ => Check {
                 severity: Severity::Problem,
                 code: problem.kind.clone().into(),

@@ -318,6 +318,16 @@ fn two_sides_of_a_recovery_are_no_fault_of_the_network() {
 }
 
 #[test]
+fn unfinished_recovery_explains_the_outage() {
+    let mut survey = outage();
+    let problem = NodeProblem::new("n1", "recovery_unfinished", "it is frozen".into(), "");
+    survey.nodes[0].problems.push(problem);
+    let text = examine(&survey).to_string();
+    assert!(text.starts_with("PROBLEM  n1: it is frozen\n"), "{text}");
+    assert!(!text.contains("network"), "{text}");
+}
+
+#[test]
 fn unwise_settings_are_reported() {
     finds("no_data_dir", |s| first(s).settings.clear());
     finds("unprotected", |s| {
