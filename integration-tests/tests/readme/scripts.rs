@@ -261,7 +261,7 @@ fn survivor_recovers() {
         ready n1:8080; ready n2:8080; ready n3:8080
         kill -9 $n2 $n3
         await '[ $(trandb cluster status | grep -c \"NO LEADER\") = 2 ]'
-        @line cluster recover
+        @line cluster recover n2 n3 --yes
         ready n1:8080; trandb put name Ada
         trandb get name | has Ada";
     run("operating/recovery", &[], script);
