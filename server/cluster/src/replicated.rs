@@ -89,11 +89,6 @@ impl ReplicatedShards {
     fn router(&self) -> Result<&Router, ShardError> {
         self.router.get().ok_or(ShardError::Unavailable)
     }
-
-    fn joined_node(&self) -> Result<&Node, AdminError> {
-        let is_open = self.router.get().is_some();
-        is_open.then_some(&self.node).ok_or(AdminError::Unknown)
-    }
 }
 
 impl From<RequestError> for ShardError {
@@ -245,7 +240,7 @@ impl ClusterAdmin for ReplicatedShards {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move { self.joined_node()?.remove_member(name, deadline).await })
+        Box::pin(self.node.remove_member(name, deadline))
     }
 
     fn transfer_leadership<'a>(
@@ -255,10 +250,7 @@ impl ClusterAdmin for ReplicatedShards {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move {
-            let node = self.joined_node()?;
-            node.transfer_leadership(shard, name, deadline).await
-        })
+        Box::pin(self.node.transfer_leadership(shard, name, deadline))
     }
 
     fn set_replicas(
@@ -267,7 +259,7 @@ impl ClusterAdmin for ReplicatedShards {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move { self.joined_node()?.set_replicas(replicas, deadline).await })
+        Box::pin(self.node.set_replicas(replicas, deadline))
     }
 
     fn set_leader_zone(
@@ -276,7 +268,7 @@ impl ClusterAdmin for ReplicatedShards {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move { self.joined_node()?.set_leader_zone(zone, deadline).await })
+        Box::pin(self.node.set_leader_zone(zone, deadline))
     }
 
     fn reshard(
@@ -286,11 +278,7 @@ impl ClusterAdmin for ReplicatedShards {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(), AdminError>> {
         let deadline = allow_for_election(deadline);
-        Box::pin(async move {
-            self.joined_node()?
-                .reshard(count, partitioning, deadline)
-                .await
-        })
+        Box::pin(self.node.reshard(count, partitioning, deadline))
     }
 
     fn recover<'a>(

@@ -187,7 +187,7 @@ impl Process<'_> {
             ),
             ExitReason::Removed => info!("shutting down: removed from the cluster"),
             ExitReason::Rejoin => {
-                info!("restarting: this node joins the recovered cluster without its data")
+                info!("restarting: this node joins the recovered cluster without its data");
             }
             _ => pending().await,
         }

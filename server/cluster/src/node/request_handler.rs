@@ -13,7 +13,7 @@ use trandb_database::protocol::SUCCESSORS;
 use trandb_trace::Recorder;
 
 use super::{
-    health::summaries::replica_reports,
+    health::summaries::summaries,
     member::Member,
     membership::{bootstrap_handler::BootstrapHandler, relocation::accept_address},
     messages::{
@@ -89,7 +89,7 @@ async fn handle_peer_request(
     from: NodeId,
     request: Request,
 ) -> Result<Bytes, Refusal> {
-    let (groups, epoch) = (&member.groups, request.epoch);
+    let (groups, health, epoch) = (&member.groups, &member.context.health, request.epoch);
     let respond = async |request: &ForwardedRequest, confirmation| {
         let deadline = deadline_of(request);
         let result =
@@ -122,16 +122,9 @@ async fn handle_peer_request(
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
         PeerRequest::ReplicaSummaries => {
-            let rows = replica_reports(groups).map(|it| it.summary).map(|it| {
-                (
-                    it.epoch,
-                    it.last,
-                    it.leader,
-                    it.is_leader,
-                    it.created,
-                    it.voters,
-                    it.abstains,
-                )
+            let rows = summaries(groups).into_iter().map(|it| {
+                let log = (it.epoch, it.last, it.leader, it.is_leader);
+                (log, it.created, it.voters, it.abstains)
             });
             encode(&rows.collect::<Vec<_>>())
         }
@@ -141,11 +134,7 @@ async fn handle_peer_request(
                 || groups.has_members_leader()
                 || groups.is_evicted() =>
         {
-            encode(
-                &replica_reports(groups)
-                    .map(|it| it.summary)
-                    .collect::<Vec<_>>(),
-            )
+            encode(&summaries(groups))
         }
         PeerRequest::ReplicaSummariesWithCopies
         | PeerRequest::BeginMembersEpoch(_)
@@ -153,15 +142,12 @@ async fn handle_peer_request(
         | PeerRequest::TellRecovery(_) => return Err(Refusal::Malformed),
         PeerRequest::Fingerprints => encode(&fingerprints(groups)),
         PeerRequest::ClusterMap => groups.map(ClusterMap::encode).into(),
-        PeerRequest::ReserveMemory(shard, bytes) => encode(
-            &member
-                .local_shards
-                .health
-                .reserve_memory(groups, shard, bytes),
-        ),
+        PeerRequest::ReserveMemory(shard, bytes) => {
+            encode(&health.reserve_memory(groups, shard, bytes))
+        }
         PeerRequest::Usage => encode(&member.usage.own()),
         PeerRequest::Traffic(span_ms) => {
-            let source = member.local_shards.health.traffic.get();
+            let source = health.traffic.get();
             encode(&source.and_then(|report| report(span_ms)))
         }
         PeerRequest::Leave => Box::pin(announce(member, MapCommand::Leave { node: from })).await?,

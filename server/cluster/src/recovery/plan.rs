@@ -101,8 +101,7 @@ impl Plan {
         }
         let empty = groups
             .iter()
-            .filter(|it| it.is_empty)
-            .flat_map(|it| it.shard);
+            .filter_map(|it| it.shard.filter(|_| it.is_empty));
         let empty: Vec<_> = empty.filter(|it| !may_start_empty.contains(it)).collect();
         if !empty.is_empty() {
             return Err(AdminError::WouldStartEmpty(empty));

@@ -159,15 +159,8 @@ impl fmt::Display for ProblemKind {
                 "its replica of shard {shard} is more than ten seconds behind"
             ),
             Self::TransferFails(group) => {
-                let group = group
-                    .shard()
-                    .map_or("the members group".to_owned(), |shard| {
-                        format!("shard {shard}")
-                    });
-                write!(
-                    f,
-                    "it should lead {group}, but loses the leadership at once"
-                )
+                let group = (group.shard()).map_or("the members group".into(), |_| group.to_string());
+                write!(f, "it should lead {group}, but loses the leadership at once")
             }
             Self::CopyFails(shard, error) => {
                 write!(f, "it cannot store its copy of shard {shard}: {error}")

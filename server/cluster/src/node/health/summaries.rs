@@ -35,6 +35,11 @@ pub(crate) fn replica_reports(groups: &Groups) -> impl Iterator<Item = ReplicaRe
     std::iter::once(report_of(&groups.members_group())).chain(shards)
 }
 
+/// The summaries of those reports.
+pub(crate) fn summaries(groups: &Groups) -> Vec<ReplicaSummary> {
+    replica_reports(groups).map(|it| it.summary).collect()
+}
+
 fn report_of<S: StateMachine>(group: &RaftGroup<S>) -> ReplicaReport {
     let status = group.status();
     let summary = ReplicaSummary {
@@ -110,8 +115,11 @@ impl Holdings {
             groups.other_holders(),
             PeerRequest::ReplicaSummariesWithCopies,
         );
-        let others = send_to_all(peers, &others, &request).await;
-        let own = replica_reports(groups).map(|it| it.summary).collect();
+        let mut others: Vec<(_, Vec<ReplicaSummary>)> = send_to_all(peers, &others, &request).await;
+        // An earlier release may have recovered another side under the same id.
+        let epoch = groups.members_group.map_epoch();
+        others.retain(|(_, all)| all.first().is_some_and(|members| members.epoch <= epoch));
+        let own = summaries(groups);
         Self(others.into_iter().chain([(groups.node, own)]).collect())
     }
 

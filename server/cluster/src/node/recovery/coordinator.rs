@@ -58,7 +58,9 @@ impl Context {
         self.ask_all(&nodes, freeze, is_frozen).await?;
         sleep(IN_FLIGHT_ALLOWANCE).await;
         let reports = self.ask_all(&nodes, |_| RecoveryRequest::Report, is_frozen);
-        let plan = plan(reports.await?)?.ok_or(AdminError::Interrupted)?;
+        // A refusal would claim that nothing has changed. The next command gets it.
+        let plan = plan(reports.await?).ok().flatten();
+        let plan = plan.ok_or(AdminError::Interrupted)?;
 
         // The survivor of the members group adopts first, so that only one of two concurrent commands goes on.
         let adopt = |_| RecoveryRequest::Adopt(WholeMap(Box::new(plan.map.clone())));

@@ -191,7 +191,15 @@ pub(in crate::node) async fn check_restart(
     if newest.iter().any(|map| has_moved_on(map, me, history)) {
         return Err(ExitReason::MovedOn);
     }
-    if client.disk.as_ref().is_some_and(|disk| disk.is_evicted()) {
+    // Old copies of the directories of former members could form a majority of their own.
+    let is_current = |map: &&ClusterMap| map.revision() >= own.revision();
+    let current = newest.iter().find(is_current);
+    if let Some((disk, map)) = client.disk.as_ref().zip(current)
+        && map.has_disowned(me)
+    {
+        disk.mark_as_evicted(map.cluster_epoch());
+    }
+    if client.disk.iter().any(|disk| disk.is_evicted()) {
         let eviction = newest.and_then(|map| ExitReason::of_eviction(&map, me, &client.info.name));
         return Err(eviction.unwrap_or(ExitReason::Removed));
     }

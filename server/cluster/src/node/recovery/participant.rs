@@ -83,10 +83,8 @@ impl Context {
     fn report(&self) -> Report {
         let (groups, members_group) = (&self.groups, self.groups.members_group());
         let is_frozen = groups.is_frozen();
-        let (mut logged, map) = (
-            members_group.read_with(Clone::clone),
-            groups.map(Clone::clone),
-        );
+        let map = groups.map(Clone::clone);
+        let mut logged = members_group.read_with(Clone::clone);
         // No entry may be applied twice, so the log is read after the state.
         for command in members_group.unapplied_commands() {
             let _ = logged.apply(&command);

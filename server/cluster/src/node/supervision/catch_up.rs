@@ -52,6 +52,7 @@ impl Context {
                 all &= is_spare || check_slot(GroupId::of_shard(shard), slot, &targets).await;
             }
             if all
+                && !self.groups.awaits_majority.load(Ordering::Relaxed)
                 && !self.lifecycle.is_stopping()
                 && handover::announce_return(&self.groups, &self.peers).await
             {

@@ -373,8 +373,8 @@ impl Log {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         // No code holds the lock while the log is inconsistent, so poisoning can be ignored.
-        let inner = self.0.inner.lock();
-        inner
+
+        self.0.inner.lock()
     }
 
     /// The candidate and the term of the latest vote.
