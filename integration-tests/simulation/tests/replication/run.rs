@@ -57,6 +57,8 @@ pub(crate) struct Outcome {
     pub(crate) refusing: BTreeSet<usize>,
     /// The number of writes, syncs and renames on the disk of each host.
     pub(crate) disk_operations: BTreeMap<usize, u64>,
+    /// The number of snapshots that the shard replicas of the latest process have installed.
+    pub(crate) snapshots_of_latest: usize,
     /// The first violation.
     pub(crate) violation: Option<String>,
 }
@@ -92,6 +94,13 @@ pub(crate) fn run(plan: &Plan) -> Outcome {
         Some("a panic, see above".to_owned())
     };
     let mut world = world.lock();
+    let latest = world.nodes.values().max_by_key(|(process, _)| *process);
+    let replicas = latest.and_then(|(_, node)| node.progress());
+    let shards = replicas
+        .iter()
+        .flatten()
+        .filter(|it| it.group.shard().is_some());
+    let snapshots_of_latest = shards.map(|it| it.installed_snapshots).sum();
     // The remaining nodes must be dropped outside of their runtime.
     world.nodes.clear();
     Outcome {
@@ -105,6 +114,7 @@ pub(crate) fn run(plan: &Plan) -> Outcome {
             .collect(),
         last_written: world.last_written.clone(),
         refusing: world.refusing.clone(),
+        snapshots_of_latest,
         violation: violation.map(|violation| world.trace.explain(&violation)),
     }
 }
