@@ -61,7 +61,7 @@ pub(super) fn of(
         // The cluster time may jump when a dead node returns, or a server is converted.
         may_drop_changes: has_small_budgets
             || has_large_results
-            || has_operation(|it| matches!(it, Operation::LeapClock(..) | Operation::Recover(..)))
+            || has_operation(|it| it.recovers() || matches!(it, Operation::LeapClock(..)))
             || scenario.deployment().is_some_and(|it| it.begins_alone),
         has_earlier_run: false,
         outage: scenario

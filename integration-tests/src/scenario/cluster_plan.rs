@@ -170,8 +170,10 @@ impl ClusterPlan {
             ..Deployment::draw(&mut rng, hosts)
         };
         let has_upgrade = deployment.has(|it| matches!(it, Operation::Upgrade(..)));
+        let is_interrupted = deployment.has(|it| matches!(it, Operation::InterruptRecovery(..)));
         // A recovery raises a held version too.
-        let has_recovery = deployment.has(|it| matches!(it, Operation::Recover(..)));
+        let has_recovery =
+            deployment.has(|it| it.recovers() || matches!(it, Operation::Rehearse(..)));
         let is_held = has_upgrade || has_recovery && seed.rng("held version").bool();
         let mut plan = Self {
             initial_hosts: if deployment.begins_alone {
@@ -185,6 +187,10 @@ impl ClusterPlan {
             deployment: Some(deployment),
             ..Self::fault_free(hosts)
         };
+        // Two survivors of three nodes need no recovery.
+        if is_interrupted && plan.initial_hosts == 3 {
+            (plan.hosts, plan.initial_hosts) = (hosts.max(4), hosts.max(4));
+        }
         if rng.u8(..4) == 0 {
             let drift = |host| {
                 (

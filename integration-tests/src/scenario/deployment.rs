@@ -30,7 +30,7 @@ pub enum Operation {
     Stop(usize),
     /// Starts the next host that is down. A new or a removed one joins with an empty disk.
     Start(usize),
-    /// Starts the next node that was removed or recovered over, from one of the earlier copies of its disk.
+    /// Starts the next node that was removed or is old, from one of the earlier copies of its disk.
     Return(usize, usize),
     /// Empties the disk of a member, and starts it again.
     Rebuild(usize),
@@ -38,6 +38,17 @@ pub enum Operation {
     Remove(usize),
     /// Kills all nodes but those of these hosts, which may be the same, and recovers the cluster.
     Recover(usize, usize),
+    /// Like [`Recover`](Self::Recover), but the second host dies some milliseconds after a node has frozen. It comes
+    /// back if the flag is `true`. The command is repeated.
+    InterruptRecovery([usize; 2], u64, bool),
+    /// Cuts these hosts off from the others, recovers them, and repairs the network. If the flag is `true`, the other
+    /// side is recovered too.
+    Divide([usize; 2], bool),
+    /// Kills the survivors of a recovery, starts at most so many old nodes, and then the survivors. If the flag is
+    /// `true`, the old nodes are recovered meanwhile. Without old nodes, the host first survives a recovery.
+    StartOldFirst(usize, usize, bool),
+    /// Starts copies of the disks at other addresses, beside their originals. The host's disk is among them.
+    Rehearse(usize, Rehearsal),
     /// Asks for this many doublings of the founding shards.
     Reshard(usize),
     /// Sets the number of replicas.
@@ -50,7 +61,7 @@ pub enum Operation {
     Move(usize, bool),
     /// Cuts the power of all hosts.
     CutPower,
-    /// Lets the disk of a host hang for some milliseconds.
+    /// Lets the disk of the next running host hang for some milliseconds.
     StallDisk(usize, u64),
     /// Leaves the disk of a host full for some milliseconds.
     FillDisk(usize, u64),
@@ -60,18 +71,60 @@ pub enum Operation {
     LeapClock(usize, u64),
 }
 
+impl Operation {
+    /// Whether it may recover the cluster that the clients use.
+    pub fn recovers(&self) -> bool {
+        matches!(
+            self,
+            Self::Recover(..)
+                | Self::InterruptRecovery(..)
+                | Self::Divide(..)
+                | Self::StartOldFirst(..)
+        )
+    }
+}
+
+/// The use of a copied cluster. It always gets two more nodes, and its copied nodes restart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rehearsal {
+    /// The number of disks that are copied, if there are as many.
+    pub disks: usize,
+    /// Whether the copy is recovered.
+    pub recovers: bool,
+    /// Whether the added nodes take the names of the members that were not copied.
+    pub reuses_names: bool,
+}
+
 /// Draws an operation from a generator, and a function that draws a host.
 type Draw = fn(&mut Rng, &dyn Fn(&mut Rng) -> usize) -> Operation;
 
 /// Each kind of operation, with its weight.
-const KINDS: [(usize, Draw); 17] = [
+const KINDS: [(usize, Draw); 21] = [
     (4, |rng, host| Operation::Kill(host(rng))),
     (1, |rng, host| Operation::Stop(host(rng))),
     (3, |rng, host| Operation::Start(host(rng))),
     (3, |rng, host| Operation::Return(host(rng), rng.usize(..8))),
     (2, |rng, host| Operation::Rebuild(host(rng))),
     (2, |rng, host| Operation::Remove(host(rng))),
-    (4, |rng, host| Operation::Recover(host(rng), host(rng))),
+    (3, |rng, host| Operation::Recover(host(rng), host(rng))),
+    (2, |rng, host| {
+        Operation::InterruptRecovery([host(rng), rng.usize(1..=3)], rng.u64(..300), rng.bool())
+    }),
+    (2, |rng, host| {
+        Operation::Divide([host(rng), host(rng)], rng.bool())
+    }),
+    (2, |rng, host| {
+        Operation::StartOldFirst(host(rng), rng.usize(1..=4), rng.u8(..2) == 0)
+    }),
+    (2, |rng, host| {
+        let disks = [1, 1, 2, 5][rng.usize(..4)];
+        let rehearsal = Rehearsal {
+            disks,
+            recovers: rng.usize(..=disks) == 0 || disks == 1 && rng.bool(),
+            reuses_names: rng.u8(..3) == 0,
+        };
+        Operation::Rehearse(host(rng), rehearsal)
+    }),
     (4, |rng, _| {
         Operation::Reshard(1 + usize::from(rng.u8(..4) == 0))
     }),

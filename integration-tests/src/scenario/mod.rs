@@ -22,7 +22,7 @@ use trandb_model::generator::Program;
 pub use self::shrink::{ScenarioTree, shrink, strategy};
 pub use self::{
     cluster_plan::ClusterPlan,
-    deployment::{Deployment, Operation},
+    deployment::{Deployment, Operation, Rehearsal},
     failpoint::{CommitStage, Failpoint, FaultAction, TransactionKind},
     limits::SmallLimits,
 };

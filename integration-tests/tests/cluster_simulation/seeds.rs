@@ -17,7 +17,7 @@ use trandb_integration_tests::{
 const SEEDS: u64 = 2;
 
 /// Default number of deployments.
-const DEPLOYMENT_SEEDS: u64 = 30;
+const DEPLOYMENT_SEEDS: u64 = 28;
 
 /// Default number of races.
 const RACE_SEEDS: u64 = 40;
@@ -74,16 +74,28 @@ fn deployments() {
     }
 }
 
-/// Fails if the deployments lack an operation, a copy, or a limit that a single server cannot reach.
+/// Fails if the deployments lack an operation, a situation, or a limit that a single server cannot reach.
 fn assert_reaches_everything(counts: &Counts) {
     let operations = "Kill Stop Start Return Rebuild Remove Recover Reshard SetReplicas SetLeaderZone Upgrade Move \
-                      CutPower StallDisk FillDisk StepClock LeapClock Convert";
+                      CutPower StallDisk FillDisk StepClock LeapClock Convert Rehearse";
+    let situations = [
+        RESTORED,
+        PROMOTED,
+        "dead node returned",
+        "old node rejoined",
+        "recovery interrupted",
+        "running old nodes yielded",
+        "both sides recovered",
+        "old node recovered",
+        "old minority started first",
+        "survivor met the old cluster",
+        "copy recovered",
+        "node added to a copy",
+    ];
     let operations = operations
         .split(' ')
         .map(|name| format!("operation {name}"));
-    let mut missing: Vec<_> = operations
-        .chain([RESTORED, PROMOTED, "dead node returned"].map(str::to_owned))
-        .collect();
+    let mut missing: Vec<_> = operations.chain(situations.map(str::to_owned)).collect();
     missing.retain(|name| !counts.faults.contains_key(name));
     let limits = SmallLimits::OF_CLUSTERS
         .iter()

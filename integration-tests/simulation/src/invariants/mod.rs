@@ -3,7 +3,7 @@
 //!
 //! | invariant | checked | module |
 //! |---|---|---|
-//! | one cluster, and no reused node id | after each tick | `unique_node_ids` |
+//! | one database, and no reused node id | after each tick | `unique_node_ids` |
 //! | at most one leader per term | after each tick | `election_safety` |
 //! | replicas keep their term and applied entries | after each tick | `persistent_state` |
 //! | an outdated replica stays until its successor is whole | after each tick | `kept_copies` |
@@ -134,7 +134,11 @@ impl Invariants {
             else {
                 continue;
             };
-            let before = self.progress.remove(&process).unwrap_or_default();
+            // An old node that has yielded comes back as another node.
+            let node_of = |replicas: &[Progress]| replicas.first().map(|it| it.id.node);
+            let before = self.progress.remove(&process);
+            let before = before.filter(|it| node_of(it) == node_of(&progress));
+            let before = before.unwrap_or_default();
             self.kept_copies.check(&before, &progress, |group| {
                 let (map, me) = (node.map()?, progress.first()?.id.node);
                 let placement = map.placement(group.shard()?)?;

@@ -17,8 +17,6 @@ type Settings = (NonZeroU8, NonZeroU16);
 #[derive(Debug, Default)]
 pub struct RequestedSettings {
     newest: Option<((Epoch, u64), Settings)>,
-    /// Whether the newest map may still learn of splits from its shards.
-    is_settling: bool,
     spent: BTreeSet<usize>,
 }
 
@@ -34,7 +32,6 @@ impl RequestedSettings {
         if self.newest.is_some_and(|(newest, _)| revision < newest) {
             return Ok(());
         }
-        let was_settling = std::mem::replace(&mut self.is_settling, map.is_settling());
         let older = self.newest.replace((revision, now));
         let Some((_, before)) = older.filter(|((epoch, _), _)| *epoch == revision.0) else {
             return Ok(());
@@ -46,10 +43,8 @@ impl RequestedSettings {
         let mut spend = |names: &dyn Fn(&AdminAction) -> bool| {
             (0..requests.len()).any(|index| names(&requests[index]) && self.spent.insert(index))
         };
-        // A recovered map learns from the shards of the doublings that it has lost, until it has settled.
-        let catches_up = revision.0 > Epoch::FIRST && was_settling && now.1 > before.1;
         if (now.0 == before.0 || spend(&names_replicas))
-            && (now.1 == before.1 || catches_up || spend(&names_shards))
+            && (now.1 == before.1 || spend(&names_shards))
         {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! One cluster, in which each node id belongs to one process forever.
+//! One database, in whose clusters each node id belongs to one process forever.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use trandb_cluster::{
     peer::MemberId,
 };
 
-/// The cluster, and the process of each node id.
+/// The first cluster, and the process of each node id.
 #[derive(Debug, Default)]
 pub struct UniqueNodeIds {
     cluster: Option<ClusterId>,
@@ -19,12 +19,12 @@ impl UniqueNodeIds {
     ///
     /// # Errors
     ///
-    /// The member belongs to a second cluster, or another process had its node id.
+    /// The member belongs to a second database, or another process had its node id.
     pub fn check(&mut self, member: MemberId, process: u64) -> Result<bool, String> {
         let MemberId { cluster, node } = member;
         let first = *self.cluster.get_or_insert(cluster);
-        if first != cluster {
-            return Err(format!("more than one cluster: {first} and {cluster}"));
+        if first.database() != cluster.database() {
+            return Err(format!("more than one database: {first} and {cluster}"));
         }
         match self.processes.insert(node, process) {
             Some(other) if other != process => Err(format!("two processes are node {node}")),

@@ -176,8 +176,8 @@ fn detects_lost_persistent_state() {
 
 #[test]
 fn detects_second_cluster_and_reused_id() {
-    let member = |cluster, node| MemberId {
-        cluster: ClusterId(cluster),
+    let member = |cluster: u128, node| MemberId {
+        cluster: ClusterId(cluster << 64),
         node: NodeId(node),
     };
     let mut invariant = UniqueNodeIds::default();

@@ -153,7 +153,9 @@ impl Failpoints {
         reply: Option<&Reply>,
     ) {
         if let Some(reply) = reply {
-            self.cluster.lock().check_reply(shard, command, reply);
+            self.cluster
+                .lock()
+                .check_reply(self.host, shard, command, reply);
         }
         if let Some(stage) = stage_after(command, reply) {
             self.reach_stage(inner, stage, shard, command).await;
@@ -171,12 +173,12 @@ impl Failpoints {
             return;
         };
         let (inner, cluster) = (Arc::clone(inner), self.cluster.clone());
-        let command = command.clone();
+        let (host, command) = (self.host, command.clone());
         spawn(async move {
             sleep(after).await;
             let deadline = Instant::now() + LOCK_WAIT_MAX;
             if let Ok(reply) = inner.execute(shard, &command, deadline).await {
-                cluster.lock().check_reply(shard, &command, &reply);
+                cluster.lock().check_reply(host, shard, &command, &reply);
             }
         });
     }

@@ -1,7 +1,16 @@
 //! What outlasts the processes of one host in a deployment.
 
-use trandb_cluster::ids::Epoch;
-use trandb_storage::disk::SimulatedDisk;
+use trandb_cluster::ids::{ClusterId, Epoch};
+use trandb_simulation::host_name;
+use trandb_storage::disk::{Disk as _, SimulatedDisk};
+
+/// The host of a copied disk has the number of its original, plus this one.
+pub(super) const COPY_OFFSET: usize = 10;
+
+/// The name of the node of a host. A copy has the name of its original.
+pub(super) fn node_name(host: usize) -> String {
+    host_name(host % COPY_OFFSET)
+}
 
 /// A disk that a process has used.
 #[derive(Clone)]
@@ -9,6 +18,8 @@ pub(super) struct UsedDisk {
     pub(super) disk: SimulatedDisk,
     /// The number of its first process. All of its processes are the same node.
     pub(super) first_process: u64,
+    /// The cluster of its last process that had one. `None` if its node has yet to join.
+    pub(super) cluster: Option<ClusterId>,
 }
 
 /// A host of a deployment.
@@ -19,6 +30,12 @@ pub(super) struct Machine {
     pub(super) disk: Option<UsedDisk>,
     /// Earlier states of its disks.
     pub(super) copies: Vec<UsedDisk>,
+    /// The disks that the operator has replaced.
+    pub(super) retired: Vec<SimulatedDisk>,
+    /// Whether its processes belong to another side than the one that the clients use.
+    pub(super) is_apart: bool,
+    /// The reason why its node must not exit at present, if there is one.
+    pub(super) must_stay: Option<&'static str>,
     /// Whether its next process may found the cluster.
     pub(super) is_founder: bool,
     /// Whether its processes are single servers.
@@ -29,8 +46,8 @@ pub(super) struct Machine {
     pub(super) has_lost_power: bool,
     /// Whether its node has exited, because it is no member any more.
     pub(super) has_exited: bool,
-    /// Whether it has been down since a recovery from one other node. No group then depends on its disk.
-    pub(super) is_recovered_over: bool,
+    /// Whether its node may exit, because it starts beside the cluster that it was recovered from.
+    pub(super) may_meet_ancestor: bool,
     /// The number of times that it has moved to the next port.
     pub(super) moves: u16,
     /// The epoch of the cluster that its last process knew.
@@ -43,13 +60,14 @@ impl Machine {
         let used = self.disk.get_or_insert_with(|| UsedDisk {
             disk: SimulatedDisk::new(seed),
             first_process: process,
+            cluster: None,
         });
         if std::mem::take(&mut self.has_lost_power) {
             used.disk.crash();
         } else {
             used.disk.restart_process();
         }
-        (self.has_exited, self.is_recovered_over) = (false, false);
+        self.has_exited = false;
         used.clone()
     }
 
@@ -62,21 +80,31 @@ impl Machine {
     /// Puts one of the copies in the place of the disk, if there is any.
     pub(super) fn restore_disk(&mut self, choice: usize) {
         if let Some(index) = choice.checked_rem(self.copies.len()) {
+            self.retired.extend(self.disk.take().map(|used| used.disk));
             (self.disk, self.has_lost_power) = (Some(self.copies[index].duplicate()), true);
             self.epoch = Epoch::FIRST;
         }
     }
 
     pub(super) fn empty_disk(&mut self) {
-        (self.disk, self.is_founder, self.has_exited) = (None, false, false);
+        self.retired.extend(self.disk.take().map(|used| used.disk));
+        (self.is_founder, self.has_exited) = (false, false);
     }
 }
 
 impl UsedDisk {
-    fn duplicate(&self) -> Self {
+    pub(super) fn duplicate(&self) -> Self {
         Self {
             disk: self.disk.duplicate(),
-            first_process: self.first_process,
+            ..*self
         }
     }
+}
+
+/// Returns a copy of each checkpoint on a disk.
+pub(super) fn checkpoints(disk: &SimulatedDisk) -> impl Iterator<Item = SimulatedDisk> {
+    (1..)
+        .map(|number| format!("checkpoints/{number}"))
+        .take_while(|folder| disk.identity(&format!("{folder}/FORMAT")).is_ok())
+        .map(|folder| disk.duplicate_folder(&folder))
 }

@@ -10,6 +10,7 @@
 //! turmoil             network between the processes
 //! ClusterPlan         faults of processes and links, clock offsets: part of the scenario
 //! operator, recovery  the operations of a deployment, on machines with disks
+//!   sides, rehearsal  further clusters of the same database; marks show where each write is
 //! simulation          phase with faults, then convergence and final checks
 //! ```
 //!
@@ -19,11 +20,14 @@
 mod adapt;
 mod failpoints;
 mod machine;
+mod marks;
 mod operator;
 mod operator_state;
 mod process;
 mod recovery;
+mod rehearsal;
 mod round_trips;
+mod sides;
 mod simulation;
 mod single_server;
 mod state;

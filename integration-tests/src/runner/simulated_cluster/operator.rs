@@ -1,4 +1,4 @@
-//! The operator of a deployment. It leaves out each operation that the manual warns of.
+//! The operator of a deployment. It leaves out the operations that would lose writes unannounced.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use trandb_simulation::{
 };
 use trandb_storage::disk::SimulatedDisk;
 
-use super::{machine::Machine, simulation::Simulation};
+use super::{machine::Machine, recovery::Interruption, simulation::Simulation};
 use crate::{
     programs::Stage,
     runner::wall_clock,
@@ -20,6 +20,9 @@ pub(super) const WHOLE_WITHIN: Duration = Duration::from_mins(1);
 
 /// The time after a loss in which the transactions that it has hit are resolved.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(20);
+
+/// The time in which a request to remove a member ends.
+const REMOVED_WITHIN: Duration = Duration::from_millis(2_500);
 
 /// The time in which a single server stores a step of its clock.
 const STEP_STORED_MS: u64 = 2_000;
@@ -33,6 +36,7 @@ impl Simulation<'_> {
         self.operator.is_at_work = true;
         for (pause_ms, operation) in &deployment.operations {
             self.operator.needs_calm = false;
+            self.write_marks(&self.running_hosts());
             self.pause(*pause_ms)?;
             self.calm_down()?;
             self.log(format_args!("{operation:?}"));
@@ -100,6 +104,10 @@ impl Simulation<'_> {
                 self.pause(STEP_STORED_MS).map(|()| true)
             }
             Operation::StallDisk(host, ms) => {
+                let running = self.running_hosts();
+                let host = self
+                    .next_host(host, |it| running.contains(&it))
+                    .unwrap_or(host);
                 self.impair_disk(host, ms, SimulatedDisk::set_stalled)
             }
             // A new node has no reserve yet, and rightly exits if it cannot store its identity.
@@ -145,9 +153,20 @@ impl Simulation<'_> {
                 self.start_machines(&[host]).map(|()| true)?
             }
             Operation::Remove(host) => {
+                self.operator.removal_at = Some(self.now());
                 self.members().len() > 2 && self.request(AdminAction::Remove { host })
             }
-            Operation::Recover(one, other) => self.recover(one, other)?,
+            Operation::Recover(one, other) => self.recover(one, other, None)?,
+            Operation::InterruptRecovery([one, other], after_ms, returns) => {
+                self.recover(one, other, Some(Interruption { after_ms, returns }))?
+            }
+            Operation::Divide(hosts, recovers_both) => self.divide(hosts, recovers_both)?,
+            Operation::StartOldFirst(host, count, recovers) => {
+                self.start_old_first(host, count, recovers)?
+            }
+            Operation::Rehearse(host, rehearsal) => {
+                self.rehearse(host, rehearsal).map(|()| true)?
+            }
             Operation::Reshard(doublings) => self.request(AdminAction::Reshard(doublings)),
             Operation::SetReplicas(replicas) => self.request(AdminAction::SetReplicas(replicas)),
             Operation::SetLeaderZone(host) => self.request(AdminAction::SetLeaderZone(Some(host))),
@@ -321,6 +340,42 @@ impl Simulation<'_> {
         }
     }
 
+    /// Makes the cluster whole, after the last removal has taken effect or failed.
+    pub(super) fn settle(&mut self) -> Result<(), String> {
+        self.hosts.heal_all();
+        let end = self.operator.removal_at.map(|at| at + REMOVED_WITHIN);
+        while Some(self.now()) < end {
+            self.advance()?;
+        }
+        self.make_whole()
+    }
+
+    /// Makes it a failure if a node of these hosts exits. `role` names such a node, and `None` ends the protection.
+    pub(super) fn protect(&self, hosts: &[usize], role: Option<&'static str>) {
+        for host in hosts {
+            self.cluster.lock().machine(*host).must_stay = role;
+        }
+    }
+
+    /// Ends the nodes of another side, and replaces their disks. Those that are members get rebuilt.
+    pub(super) fn give_up(&mut self, hosts: &[usize]) -> Result<(), String> {
+        while hosts.iter().any(|host| self.hosts.has_pending_start(*host)) {
+            self.advance()?;
+        }
+        for host in hosts {
+            self.kill(*host);
+            let mut cluster = self.cluster.lock();
+            let machine = cluster.machine(*host);
+            machine.empty_disk();
+            (machine.is_apart, machine.has_exited) = (false, true);
+        }
+        Ok(())
+    }
+
+    pub(super) fn count(&self, event: &str) {
+        self.context.instrumentation.tally.count(event);
+    }
+
     /// Starts all nodes that are down, and rebuilds each member whose node has exited.
     fn make_whole(&mut self) -> Result<(), String> {
         self.hosts.heal_all();
@@ -384,6 +439,10 @@ impl Simulation<'_> {
     pub(super) fn end_loss(&mut self) {
         let epoch = self.newest_map().map(|map| map.cluster_epoch());
         self.operator.epoch = self.operator.epoch.max(epoch.unwrap_or(Epoch::FIRST));
+        self.operator.cluster = self
+            .newest_map()
+            .map(|map| map.cluster())
+            .or(self.operator.cluster);
         self.operator.lost_at = self.now();
         self.operator.stage.send_replace(Stage::Stable);
     }

@@ -1,6 +1,7 @@
 //! A simulated server process: everything but the sockets.
 
 use std::{
+    io,
     num::{NonZeroU8, NonZeroU16},
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
@@ -20,6 +21,7 @@ use trandb_cluster::{
     group,
     node::{Config, ExitReason, Node, ProblemKind, RecoveryMode},
     node_health::SplitObstacle,
+    peer::network::Network,
     replicated::ReplicatedShards,
 };
 use trandb_database::{Database, hook::Hooked, transactions::TransactionContext};
@@ -34,6 +36,7 @@ use trandb_storage::{Fsync, disk::SimulatedDisk};
 
 use super::{
     failpoints::Failpoints,
+    machine::{COPY_OFFSET, node_name},
     single_server,
     state::{ChunkSender, ClusterState, Process, QueuedRequest, SharedCluster},
 };
@@ -164,6 +167,13 @@ fn node_config(
     } else {
         plan.hosts
     };
+    let seeds: Vec<_> = if host > COPY_OFFSET {
+        let copies = cluster.machines.range(COPY_OFFSET..);
+        let in_use = copies.filter(|(_, machine)| machine.is_apart);
+        in_use.map(|(host, _)| *host).collect()
+    } else {
+        (1..=seeds).collect()
+    };
     let held_protocol = plan
         .held_protocol
         .filter(|_| !machine.is_some_and(|it| it.is_upgraded));
@@ -180,16 +190,16 @@ fn node_config(
     );
     Config {
         info: NodeInfo {
-            name: host_name(host),
+            name: node_name(host),
             peer_addr: cluster.peer_address(host),
             client_addr: host_name(host),
             zone: if has_zones {
-                zone_name(host)
+                zone_name(host % COPY_OFFSET)
             } else {
                 String::new()
             },
         },
-        seeds: (1..=seeds).map(|host| cluster.peer_address(host)).collect(),
+        seeds: seeds.iter().map(|it| cluster.peer_address(*it)).collect(),
         bootstrap_expect: if founds {
             plan.initial_hosts
         } else {
@@ -307,24 +317,40 @@ async fn run_process(
         requests,
         stop: Arc::clone(&stop),
     };
-    cluster.lock().processes.insert(host, process);
+    cluster.lock().side_of(host).insert(host, process);
     serve(&app, queue, &stop).await;
     if let Some(node) = node {
         node.stop(Instant::now() + NODE_STOP_TIMEOUT).await;
     }
     let mut cluster = cluster.lock();
     cluster.remove_process(host);
-    match exit_reason.lock().take() {
-        None => {}
-        Some(
-            ExitReason::Removed
-            | ExitReason::Superseded(_)
-            | ExitReason::Copy
-            | ExitReason::MovedOn,
-        ) => {
+    let Some(reason) = exit_reason.lock().take() else {
+        return Ok(());
+    };
+    let trace = &context.instrumentation.trace;
+    trace.log("run", format_args!("exit of host {host}: {reason:?}"));
+    record_exit(&mut cluster, host, reason)
+}
+
+/// Records the exit of a node, or fails if it has no good reason.
+fn record_exit(cluster: &mut ClusterState, host: usize, reason: ExitReason) -> turmoil::Result {
+    if let Some(machine) = cluster.machines.get_mut(&host) {
+        if let Some(role) = machine.must_stay {
+            return Err(format!("{role} exits: {reason:?} at host {host}").into());
+        }
+        // An old node that exits has left its side.
+        machine.is_apart &= host > COPY_OFFSET;
+    }
+    match reason {
+        ExitReason::Removed
+        | ExitReason::Superseded(_)
+        | ExitReason::Copy
+        | ExitReason::MovedOn => {
             cluster.removed.push(host);
         }
-        Some(reason) => return Err(format!("the node of host {host} must exit: {reason:?}").into()),
+        ExitReason::Rejoin => cluster.rejoining.push(host),
+        ExitReason::OtherCluster { .. } if cluster.machine(host).may_meet_ancestor => {}
+        _ => return Err(format!("the node of host {host} must exit: {reason:?}").into()),
     }
     Ok(())
 }
@@ -353,12 +379,31 @@ async fn start_node(
         single_server::convert(disk, &config)?;
         stored = Some(load_node(disk, fsync, &config, seed)?);
     }
-    Ok(Node::start_from(
-        stored,
-        config,
-        SimulatedNetwork,
-        listener,
-    )?)
+    let network = WatchedNetwork {
+        host,
+        cluster: cluster.clone(),
+    };
+    Ok(Node::start_from(stored, config, network, listener)?)
+}
+
+/// The network of one host. It notes the first call of a copy to its original.
+#[derive(Clone)]
+struct WatchedNetwork {
+    host: usize,
+    cluster: SharedCluster,
+}
+
+impl Network for WatchedNetwork {
+    type Stream = <SimulatedNetwork as Network>::Stream;
+
+    async fn connect(&self, at: &str) -> io::Result<Self::Stream> {
+        let is_original = |host| at.split(':').next() == Some(&host_name(host));
+        if self.host > COPY_OFFSET && (1..COPY_OFFSET).any(is_original) {
+            let call = format!("host {} has called {at}", self.host);
+            self.cluster.lock().stray_call.get_or_insert(call);
+        }
+        SimulatedNetwork.connect(at).await
+    }
 }
 
 /// Returns the database on a node's shards, and spawns its maintenance.

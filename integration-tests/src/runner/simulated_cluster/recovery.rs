@@ -2,25 +2,26 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use trandb_cluster::{
-    ids::Epoch,
-    node::{AdminError, Node, RecoveredGroup},
+    cluster_map::{ClusterMap, Side},
+    ids::{ClusterId, Epoch},
+    node::{AdminError, Node, ProblemKind, RecoveredGroup},
 };
 use trandb_common::Key;
 use trandb_engine::{ReadReply, ShardId, route};
-use trandb_simulation::{Driver as _, host_name};
+use trandb_simulation::{Driver as _, Invariants, host_name};
 
 use super::{
-    operator::WHOLE_WITHIN, process::RECOVERY_TIMEOUT, simulation::Simulation,
+    machine::node_name, operator::WHOLE_WITHIN, process::RECOVERY_TIMEOUT, simulation::Simulation,
     state::RecoveryRequest,
 };
 
 /// The time in which the last messages of the dead arrive, and the survivors load their disks.
-const AFTERMATH_MS: u64 = 2_500;
+pub(super) const AFTERMATH_MS: u64 = 2_500;
 
-/// The time in which a node stores what it has learned of a recovery.
-const STORED_MS: u64 = 2_000;
+/// The pause before a command that has not finished is repeated.
+const REPEAT_AFTER_MS: u64 = 500;
 
 /// The commands after which a recovery must have succeeded. Each refusal names one obstacle.
 const COMMANDS_MAX: usize = 10;
@@ -32,14 +33,31 @@ struct Flags {
     may_start_empty: Vec<ShardId>,
 }
 
+/// The death of a survivor during a recovery.
+#[derive(Clone, Copy)]
+pub(super) struct Interruption {
+    /// The time from the first frozen node to the death.
+    pub(super) after_ms: u64,
+    /// Whether the survivor starts again. A single survivor always does.
+    pub(super) returns: bool,
+}
+
+type Outcome = Result<Vec<RecoveredGroup>, AdminError>;
+
 impl Simulation<'_> {
-    /// Kills all nodes but those of two hosts, and recovers the cluster at the first. A node that has missed an earlier
-    /// recovery cannot survive: the two recoveries would diverge.
-    pub(super) fn recover(&mut self, host: usize, other: usize) -> Result<bool, String> {
+    /// Kills all nodes but those of two hosts, and recovers the cluster at the first. An interruption hits the second.
+    /// An old node is no survivor here: its recovery founds another [side](super::sides).
+    pub(super) fn recover(
+        &mut self,
+        host: usize,
+        other: usize,
+        interruption: Option<Interruption>,
+    ) -> Result<bool, String> {
         if !self.is_current(host) {
             return Ok(false);
         }
-        let survivors = BTreeSet::from([host, if self.is_current(other) { other } else { host }]);
+        let other = if self.is_current(other) { other } else { host };
+        let survivors = BTreeSet::from([host, other]);
         let running = self.running_hosts();
         let victims: Vec<_> = running
             .iter()
@@ -51,6 +69,9 @@ impl Simulation<'_> {
             return Ok(false);
         }
         self.begin_loss();
+        // The survivors get different parts of these.
+        self.write_marks(&running);
+        self.advance()?;
         for victim in &victims {
             self.kill(*victim);
             // A group that keeps its majority must not lose writes on the disks of its other voters.
@@ -64,18 +85,22 @@ impl Simulation<'_> {
         let can_recover = survivors.iter().all(|it| self.can_survive(*it));
         if can_recover {
             self.forgive_what_the_survivors_lack();
-            let recovered = self.repeat_recovery(host)?;
-            if survivors.len() > 1 && !recovered.is_empty() && self.may_survive_alone(host) {
-                self.context.instrumentation.tally.count("survivor died");
-                return self.recover(host, host);
+            if let Some(interruption) = interruption.filter(|_| !self.is_lazy()) {
+                self.interrupt_recovery(host, other, interruption)?;
             }
-            self.pause(STORED_MS)?;
-            if survivors.len() == 1 && recovered.iter().any(|group| group.shard.is_none()) {
-                let mut cluster = self.cluster.lock();
-                cluster
-                    .machines
-                    .iter_mut()
-                    .for_each(|(it, machine)| machine.is_recovered_over = *it != host);
+            let recovered = self.repeat_recovery(host)?;
+            let loses_a_survivor = self
+                .context
+                .scenario
+                .deployment()
+                .is_some_and(|it| it.loses_a_survivor);
+            if loses_a_survivor
+                && self.running_hosts().len() > 1
+                && !recovered.is_empty()
+                && self.can_survive(host)
+            {
+                self.count("survivor died");
+                return self.recover(host, host, None);
             }
         } else {
             for victim in victims {
@@ -86,30 +111,60 @@ impl Simulation<'_> {
         Ok(can_recover)
     }
 
-    /// Whether the other survivor of a recovery dies at once. The node of `host` must know that whole recovery.
-    fn may_survive_alone(&self, host: usize) -> bool {
-        let deployment = self.context.scenario.deployment();
-        let own = self.cluster.lock().node(host).and_then(Node::map);
-        deployment.is_some_and(|it| it.loses_a_survivor)
-            && self.can_survive(host)
-            && own.map(|it| it.cluster_epoch()) == self.newest_map().map(|it| it.cluster_epoch())
+    /// Sends a command to `host`, and kills `victim` while it runs. Does nothing more if no node freezes.
+    fn interrupt_recovery(
+        &mut self,
+        host: usize,
+        victim: usize,
+        how: Interruption,
+    ) -> Result<(), String> {
+        let mut flags = Flags::default();
+        let mut result = self.send_command(host, &flags)?;
+        while !self.cluster.lock().nodes().any(|(_, node)| is_frozen(node)) {
+            match result.try_recv() {
+                Ok(Err(AdminError::WouldStartEmpty(shards)))
+                    if flags.may_start_empty.is_empty() =>
+                {
+                    flags.may_start_empty = shards;
+                    self.operator.ledger.forgive(|_| 0);
+                    result = self.send_command(host, &flags)?;
+                }
+                Err(TryRecvError::Empty) => {}
+                _ => return Ok(()),
+            }
+            self.advance()?;
+        }
+        self.pause(how.after_ms)?;
+        if result.is_empty() {
+            self.count("recovery interrupted");
+        }
+        let last_map = self.cluster.lock().node(victim).and_then(Node::map);
+        self.kill(victim);
+        if victim != host {
+            self.await_command(&mut result)?.ok();
+        }
+        if how.returns || victim == host {
+            self.hosts.start(victim);
+            return self.pause(AFTERMATH_MS);
+        }
+        self.pause(AFTERMATH_MS)?;
+        self.forgive_what_the_survivors_lack();
+        let sides = self.newest_map().zip(last_map);
+        if sides.is_some_and(|(ours, theirs)| ours.side_of(&theirs) == Side::Successor) {
+            // Only the victim has adopted the successor. The repeat founds a sibling, which uses the same epochs.
+            self.invariants = Invariants::default();
+            self.give_up(&[victim])?;
+        }
+        Ok(())
     }
 
-    /// Whether a host runs a member that has stored the cluster's map.
-    fn can_survive(&self, host: usize) -> bool {
-        let has_map = |node: &Node| {
-            node.progress()
-                .is_some_and(|groups| groups[0].last_index.is_some())
-        };
-        let is_member = self
-            .cluster
-            .lock()
-            .node(host)
-            .is_some_and(|node| has_map(node) && !node.is_evicted());
+    /// Whether a host runs a member that knows all recoveries.
+    pub(super) fn can_survive(&self, host: usize) -> bool {
+        let is_member = self.cluster.lock().node(host).is_some_and(is_member);
         is_member && self.is_current(host)
     }
 
-    /// Whether the disk of a host has a node that knows all recoveries.
+    /// Whether the disk of a host has a node that knows all recoveries, also the automatic ones.
     fn is_current(&self, host: usize) -> bool {
         let mut cluster = self.cluster.lock();
         let running = cluster
@@ -117,13 +172,27 @@ impl Simulation<'_> {
             .and_then(Node::map)
             .map(|map| map.cluster_epoch());
         let machine = cluster.machine(host);
-        machine.disk.is_some()
+        let is_current = machine.disk.is_some()
             && !machine.has_exited
-            && running.unwrap_or(machine.epoch) >= self.operator.epoch
+            && running.unwrap_or(machine.epoch) >= self.operator.epoch;
+        drop(cluster);
+        is_current && self.old_cluster(host).is_none()
+    }
+
+    /// The cluster of a host's node, if that cluster has a successor.
+    pub(super) fn old_cluster(&self, host: usize) -> Option<ClusterId> {
+        let mut cluster = self.cluster.lock();
+        let running = cluster.any_node(host).and_then(Node::map);
+        let stored = cluster.machine(host).disk.as_ref()?.cluster;
+        let (own, present) = (
+            running.map(|it| it.cluster()).or(stored)?,
+            self.operator.cluster?,
+        );
+        (own != present).then_some(own)
     }
 
     /// A recovery may lose only the writes that no survivor has.
-    fn forgive_what_the_survivors_lack(&self) {
+    pub(super) fn forgive_what_the_survivors_lack(&self) {
         let cluster = self.cluster.lock();
         self.operator.ledger.forgive(|key| {
             let key = Key::new(key).expect("legal");
@@ -132,59 +201,95 @@ impl Simulation<'_> {
         });
     }
 
-    /// Follows the advice of each refusal, until the command succeeds.
-    fn repeat_recovery(&mut self, mut host: usize) -> Result<Vec<RecoveredGroup>, String> {
+    /// Follows the advice of each refusal, until the command succeeds on the side of `host`.
+    pub(super) fn repeat_recovery(&mut self, host: usize) -> Result<Vec<RecoveredGroup>, String> {
         let (mut flags, mut last) = (Flags::default(), None);
         for _ in 0..COMMANDS_MAX {
             let result = self.command_recovery(host, &flags)?;
             self.log(format_args!(
-                "recovery without {:?}: {result:?}",
+                "recovery at host {host} without {:?}: {result:?}",
                 flags.dead
             ));
             let is_running = |name: &String| {
-                self.running_hosts()
-                    .into_iter()
-                    .any(|it| host_name(it) == *name)
+                let mut cluster = self.cluster.lock();
+                cluster
+                    .side_of(host)
+                    .keys()
+                    .any(|it| node_name(*it) == *name)
             };
             match &result {
-                Ok(recovered) => return Ok(recovered.clone()),
+                Ok(recovered) => {
+                    if !self.cluster.lock().is_apart(host) {
+                        self.operator.cluster = self.newest_map().map(|map| map.cluster());
+                    }
+                    return Ok(recovered.clone());
+                }
                 Err(AdminError::MayHoldNewerData(name)) if !is_running(name) => {
                     flags.dead.insert(name.clone());
                 }
-                Err(AdminError::MissedMember(name)) => {
-                    let mut running = self.running_hosts().into_iter();
-                    host = running.find(|it| host_name(*it) == *name).unwrap_or(host);
-                }
                 Err(AdminError::WouldStartEmpty(shards)) => {
-                    self.context
-                        .instrumentation
-                        .tally
-                        .count("shard restarted empty");
+                    self.count("shard restarted empty");
                     flags.may_start_empty.extend(shards);
-                    self.operator.ledger.forgive(|_| 0);
+                    if !self.cluster.lock().is_apart(host) {
+                        self.operator.ledger.forgive(|_| 0);
+                    }
                 }
-                Err(_) => flags.dead.clear(),
+                Err(_) => {
+                    flags.dead.clear();
+                    self.pause(REPEAT_AFTER_MS)?;
+                }
             }
             last = result.err();
         }
         Err(format!("the recovery keeps failing: {last:?}"))
     }
 
-    /// Runs one command. It names all nodes of the host's map that do not run.
-    fn command_recovery(
-        &mut self,
+    /// Runs one command. A refused or needless one must leave the node in its cluster, and a needed one must not.
+    fn command_recovery(&mut self, host: usize, flags: &Flags) -> Result<Outcome, String> {
+        let describe = |run: &Self| {
+            let cluster = run.cluster.lock();
+            let node = cluster.any_node(host)?;
+            Some((node.map()?.cluster(), is_frozen(node)))
+        };
+        let before = describe(self);
+        let mut result = self.send_command(host, flags)?;
+        let result = self.await_command(&mut result)?;
+        let after = describe(self);
+        let is_right = match &result {
+            Err(AdminError::Interrupted | AdminError::Unknown) => true,
+            Ok(groups) if !groups.is_empty() => {
+                after != before && after.is_some_and(|(_, is_frozen)| !is_frozen)
+            }
+            // A frozen node may adopt the successor of an interrupted command by itself.
+            _ => after == before || before.is_some_and(|(_, is_frozen)| is_frozen),
+        };
+        if !is_right {
+            return Err(format!(
+                "the result of a recovery does not fit its effect: {result:?}, and {before:?} became {after:?}"
+            ));
+        }
+        Ok(result)
+    }
+
+    /// Begins a command. It names all nodes of the side's newest map that do not run there.
+    fn send_command(
+        &self,
         host: usize,
         flags: &Flags,
-    ) -> Result<Result<Vec<RecoveredGroup>, AdminError>, String> {
-        let (sender, mut result) = oneshot::channel();
+    ) -> Result<oneshot::Receiver<Outcome>, String> {
+        let (sender, result) = oneshot::channel();
         let mut cluster = self.cluster.lock();
-        let map = cluster
-            .node(host)
-            .and_then(Node::map)
-            .ok_or("the survivor has exited")?;
-        let running: BTreeSet<_> = cluster
-            .nodes()
-            .filter_map(|(_, node)| Some(node.status()?.me.node))
+        let nodes = cluster
+            .side_of(host)
+            .values()
+            .filter_map(|it| it.node.as_ref());
+        let map = nodes
+            .clone()
+            .filter_map(Node::map)
+            .max_by_key(ClusterMap::revision);
+        let map = map.ok_or("the survivor has exited")?;
+        let running: BTreeSet<_> = nodes
+            .filter_map(|node| Some(node.status()?.me.node))
             .collect();
         let known = map
             .node_ids()
@@ -199,21 +304,19 @@ impl Simulation<'_> {
             may_start_empty: flags.may_start_empty.clone(),
             result: sender,
         });
-        drop(cluster);
+        Ok(result)
+    }
+
+    fn await_command(
+        &mut self,
+        result: &mut oneshot::Receiver<Outcome>,
+    ) -> Result<Outcome, String> {
         let deadline = self.now() + RECOVERY_TIMEOUT + Duration::from_secs(5);
         while self.now() < deadline {
-            self.advance()?;
             if let Ok(result) = result.try_recv() {
-                // A recovered map disowns the nodes that it has missed, and they may have the shard.
-                let after = self.cluster.lock().node(host).and_then(Node::map);
-                if let Err(AdminError::WouldStartEmpty(shards)) = &result
-                    && shards.iter().any(|it| it.0 < map.layout().founding().get())
-                    && after.is_some_and(|after| after.revision().0 > map.revision().0)
-                {
-                    return Err("a refused recovery has restarted the members group".to_owned());
-                }
                 return Ok(result);
             }
+            self.advance()?;
         }
         Err("a recovery outlasts its deadline".to_owned())
     }
@@ -221,9 +324,11 @@ impl Simulation<'_> {
     /// Starts a node from an earlier copy of its disk, if no group depends on its present disk.
     pub(super) fn return_from_copy(&mut self, host: usize, copy: usize) -> Result<bool, String> {
         let may_return = |host| {
+            let is_old = self.old_cluster(host).is_some();
             let mut cluster = self.cluster.lock();
+            let is_down = !cluster.processes.contains_key(&host);
             let machine = cluster.machine(host);
-            (machine.has_exited || machine.is_recovered_over) && !machine.copies.is_empty()
+            is_down && (machine.has_exited || is_old) && !machine.copies.is_empty()
         };
         let Some(host) = self.next_host(host, may_return) else {
             return Ok(false);
@@ -236,7 +341,8 @@ impl Simulation<'_> {
     /// Starts hosts that are down.
     pub(super) fn start_machines(&mut self, hosts: &[usize]) -> Result<(), String> {
         let is_outdated = |host: &usize| {
-            self.cluster.lock().machine(*host).disk.is_some() && !self.is_current(*host)
+            let has_disk = self.cluster.lock().machine(*host).disk.is_some();
+            has_disk && !self.is_current(*host)
         };
         let (outdated, others): (Vec<usize>, Vec<usize>) =
             hosts.iter().copied().partition(is_outdated);
@@ -247,15 +353,11 @@ impl Simulation<'_> {
         if outdated.is_empty() {
             return Ok(());
         }
-        self.context
-            .instrumentation
-            .tally
-            .count("dead node returned");
+        self.count("dead node returned");
         self.start_among_others(&outdated)
     }
 
-    /// Starts nodes that may have missed a recovery. As the manual demands, they can reach the recovered cluster until
-    /// they know of it.
+    /// Starts nodes that may have missed a recovery, once they can reach the recovered cluster.
     fn start_among_others(&mut self, hosts: &[usize]) -> Result<(), String> {
         self.hosts.heal_all();
         self.run_until(
@@ -266,30 +368,48 @@ impl Simulation<'_> {
                 (epoch < Some(run.operator.epoch)).then(String::new)
             },
         )?;
-        let members_epoch = self
-            .newest_map()
-            .map_or(Epoch::FIRST, |map| map.revision().0);
         for host in hosts {
             self.hosts.start(*host);
         }
         self.advance()?;
+        self.await_return(hosts)
+    }
+
+    /// Waits until the node of each host is a member of the recovered cluster, or has exited for good.
+    pub(super) fn await_return(&mut self, hosts: &[usize]) -> Result<(), String> {
         self.run_until(
             self.now() + WHOLE_WITHIN,
             "a node has not learned of the recovery",
             |run| {
                 let has_learned = |host: usize| {
-                    let progress = run.cluster.lock().node(host).and_then(Node::progress);
-                    let is_stored = progress.is_some_and(|groups| groups[0].epoch >= members_epoch);
-                    run.cluster.lock().machine(host).has_exited || is_stored && run.is_current(host)
+                    let has_exited = run.cluster.lock().machine(host).has_exited;
+                    has_exited || run.can_survive(host)
                 };
                 hosts
                     .iter()
                     .find(|host| !has_learned(**host))
                     .map(|host| host_name(*host))
             },
-        )?;
-        self.pause(STORED_MS)
+        )
     }
+}
+
+/// Whether a node has stored its cluster's map, and was not evicted.
+pub(super) fn is_member(node: &Node) -> bool {
+    let has_map = node
+        .progress()
+        .is_some_and(|groups| groups[0].last_index.is_some());
+    has_map && !node.is_evicted()
+}
+
+/// Whether a node reports a problem of a kind.
+pub(super) fn reports(node: &Node, is_of_kind: fn(&ProblemKind) -> bool) -> bool {
+    let problems = node.status().map(|status| status.problems);
+    problems.iter().flatten().any(|it| is_of_kind(&it.kind))
+}
+
+fn is_frozen(node: &Node) -> bool {
+    reports(node, |kind| *kind == ProblemKind::RecoveryUnfinished)
 }
 
 /// The epoch of the node's replica of a counter, and its value there. A recovery prefers the latest epoch.

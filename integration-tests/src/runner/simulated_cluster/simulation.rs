@@ -104,6 +104,7 @@ pub fn run_on_simulated_cluster(scenario: &Scenario) -> Run {
     }
     // Remaining processes must be dropped outside of their runtimes.
     cluster.lock().processes.clear();
+    cluster.lock().apart.clear();
     let end = match result {
         Ok(Ok(state)) => RunEnd::Completed(state),
         Ok(Err(violation)) => RunEnd::InvariantViolated(violation),
@@ -248,6 +249,9 @@ impl Simulation<'_> {
             |run| run.clients.lock().final_state.is_none().then(String::new),
         )?;
         self.wait_for_convergence("the nodes diverged after the faults had ended")?;
+        if self.context.plan.deployment.is_some() {
+            self.check_marks()?;
+        }
         if let Some(map) = self.newest_map() {
             round_trips::check_map(&map)?;
             if self.context.plan.deployment.is_none() && map.cluster_epoch() > Epoch::FIRST {
@@ -381,7 +385,7 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Schedules the restarts of stopped and removed nodes whose processes have ended.
+    /// Schedules the restarts of stopped, removed and yielding nodes whose processes have ended.
     fn schedule_restarts(&mut self) {
         let ended = |host: usize| !self.cluster.lock().processes.contains_key(&host);
         let stopped = self.stopping.extract_if(.., |(host, _)| ended(*host));
@@ -397,6 +401,10 @@ impl Simulation<'_> {
                 .into_iter()
                 .filter_map(|host| self.removing.remove_entry(&host)),
         );
+        for host in mem::take(&mut self.cluster.lock().rejoining) {
+            self.count("old node rejoined");
+            stopped.push((host, 0));
+        }
         for (host, back_ms) in stopped {
             self.hosts.start_after(host, back_ms);
         }
@@ -416,7 +424,7 @@ impl Simulation<'_> {
     fn inject_due_faults(&mut self) {
         let now = self.elapsed_ms();
         while let Some((_, fault)) = self.faults.pop_front_if(|(at, _)| *at <= now) {
-            if !self.operator.needs_calm || fault == Fault::Heal {
+            if !self.operator.needs_calm || fault == Fault::Heal && !self.operator.is_dividing {
                 self.inject_fault(fault);
             }
         }

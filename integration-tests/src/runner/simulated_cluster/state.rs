@@ -65,6 +65,10 @@ pub(super) struct Process {
 pub(super) struct ClusterState {
     /// Running processes by host.
     pub(super) processes: BTreeMap<usize, Process>,
+    /// The running processes of the machines that are [apart](Machine::is_apart). No client or invariant sees them.
+    pub(super) apart: BTreeMap<usize, Process>,
+    /// The first call from a copy to its original.
+    pub(super) stray_call: Option<String>,
     /// The hosts of a deployment.
     pub(super) machines: BTreeMap<usize, Machine>,
     pub(super) admin: AdminQueues,
@@ -76,6 +80,8 @@ pub(super) struct ClusterState {
     pub(super) paused_coordinators: Vec<PausedCoordinator>,
     /// Hosts whose nodes were removed and have exited.
     pub(super) removed: Vec<usize>,
+    /// Hosts whose nodes have yielded to a successor, and must start again.
+    pub(super) rejoining: Vec<usize>,
     /// Whether the clients have ended, so that all open snapshots are abandoned.
     pub(super) has_no_clients: bool,
     pub(super) atomic_commitment: AtomicCommitment,
@@ -97,6 +103,26 @@ impl ClusterState {
         self.processes.get(&host)?.node.as_ref()
     }
 
+    /// Whether a host belongs to another side than the one that the clients use.
+    pub(super) fn is_apart(&self, host: usize) -> bool {
+        self.machines.get(&host).is_some_and(|it| it.is_apart)
+    }
+
+    /// Returns the running processes on the side of a host.
+    pub(super) fn side_of(&mut self, host: usize) -> &mut BTreeMap<usize, Process> {
+        if self.is_apart(host) {
+            &mut self.apart
+        } else {
+            &mut self.processes
+        }
+    }
+
+    /// Returns the running node of a host on any side.
+    pub(super) fn any_node(&self, host: usize) -> Option<&Node> {
+        self.node(host)
+            .or_else(|| self.apart.get(&host)?.node.as_ref())
+    }
+
     /// Returns a host of a deployment.
     pub(super) fn machine(&mut self, host: usize) -> &mut Machine {
         self.machines.entry(host).or_default()
@@ -111,9 +137,16 @@ impl ClusterState {
         PEER_PORT + self.machines.get(&host).map_or(0, |machine| machine.moves)
     }
 
-    /// Checks a shard's reply for violations of atomic commitment.
-    pub(super) fn check_reply(&mut self, shard: ShardId, command: &Command, reply: &Reply) {
+    /// Checks a shard's reply to `host` for violations of atomic commitment.
+    pub(super) fn check_reply(
+        &mut self,
+        host: usize,
+        shard: ShardId,
+        command: &Command,
+        reply: &Reply,
+    ) {
         if !self.may_break_commitments
+            && !self.is_apart(host)
             && let Err(violation) = self.atomic_commitment.check(shard, command, reply)
         {
             self.violation.get_or_insert(violation);
@@ -123,11 +156,14 @@ impl ClusterState {
     /// Forgets the process of a host, and closes its queues.
     pub(super) fn remove_process(&mut self, host: usize) {
         let map = self
-            .processes
+            .side_of(host)
             .remove(&host)
             .and_then(|process| process.node?.map());
         if let Some((machine, map)) = self.machines.get_mut(&host).zip(map) {
             machine.epoch = map.cluster_epoch();
+            if let Some(used) = &mut machine.disk {
+                used.cluster = Some(map.cluster());
+            }
         }
         self.admin.close(host);
     }
@@ -141,6 +177,9 @@ impl ClusterState {
         host: usize,
         shard: ShardId,
     ) -> Option<oneshot::Receiver<Option<Duration>>> {
+        if self.is_apart(host) {
+            return None;
+        }
         let place = self
             .armed_failpoints
             .iter()
