@@ -121,6 +121,11 @@ impl Context {
 /// Lets the map bar the nodes that this node has left behind, if this node leads the members group. Returns `false` if a
 /// new node could still call them.
 pub(crate) async fn record_left_behind(groups: &Groups) -> bool {
+    // Until its announcement is in the map, a node is listed at the address of its original.
+    let is_moving = |to: &Address| groups.addresses.locate(to).is_some_and(|it| it != *to);
+    if groups.is_moving() || groups.other_nodes().iter().any(is_moving) {
+        return false;
+    }
     let (barred, holders) = (groups.map(ClusterMap::barred_nodes), groups.other_holders());
     let left = holders
         .iter()
