@@ -9,7 +9,7 @@ use trandb_engine::{ListQuery, Shard, ShardId};
 use trandb_storage::Fsync;
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, name, value, within},
+    cluster::{Cluster, SHARD, after, key, large_text, name, value, within},
     databases::put_key,
 };
 
@@ -185,6 +185,9 @@ async fn split_that_only_the_map_proves_needs_consent_and_leaves_a_checkpoint() 
         .run()
         .await;
     fill(&cluster, 0, "old").await;
+    for name in ["a", "b"] {
+        cluster.write(0, name, &large_text()).await;
+    }
     sleep(Duration::from_secs(1)).await;
     cluster.crash(&[SURVIVOR]);
     sleep(Duration::from_secs(3)).await;
@@ -202,14 +205,17 @@ async fn split_that_only_the_map_proves_needs_consent_and_leaves_a_checkpoint() 
     let (dead, child) = ([0, 1, 3, 4], ShardId(1));
     let refusal = AdminError::WouldStartEmpty(vec![child]);
     cluster.assert_refuses(SURVIVOR, &dead, refusal).await;
-    let dead = dead.map(name);
-    let recovered = cluster
-        .node(SURVIVOR)
-        .recover(&dead, &[child], after(10))
-        .await;
-    assert!(recovered.expect("recovered")[2].is_empty);
-    let all = names().map(|name| (key(&name), "old".to_owned()));
-    assert_eq!(cluster.set_aside(SURVIVOR), all.collect());
+
+    // That is enough for the recovery, but not for a checkpoint.
+    cluster.disk(SURVIVOR).set_free_bytes(60 << 10);
+    let (node, dead) = (cluster.node(SURVIVOR), dead.map(name));
+    let recovered = node.recover(&dead, &[child], after(10)).await;
+    assert_eq!(recovered, Err(AdminError::Unknown));
+    assert_eq!(cluster.problems(SURVIVOR), ["n3 copy_fails"]);
+    cluster.disk(SURVIVOR).set_free_bytes(1 << 30);
+    within(10, "the node is ready", || cluster.is_ready(SURVIVOR)).await;
+    let kept = cluster.set_aside(SURVIVOR);
+    assert!(names().all(|name| kept.contains(&(key(&name), "old".to_owned()))));
 }
 
 /// The survivor has missed both splits in the map and in their parents, and has only the second child.

@@ -59,13 +59,19 @@ impl Step {
         for _ in 0..10 {
             sleep(Duration::from_secs(1)).await;
             cluster.restart_yielding().await;
+            for at in OLD {
+                if cluster.is_running(at) && cluster.exit_reason(at).is_some() {
+                    cluster.stop(at).await;
+                }
+            }
         }
     }
 }
 
 /// Sends a new key to each founder, and returns the acknowledged keys.
 async fn write_everywhere(cluster: &Cluster, round: usize) -> Vec<Key> {
-    let writes = (0..3).map(async |at| {
+    let running = (0..3).filter(|at| cluster.is_running(*at));
+    let writes = running.map(async |at| {
         let name = format!("{round} at {at}");
         cluster.node(at).router()?;
         let reply = cluster.execute(at, &put(&name, "v")).await;
@@ -99,22 +105,23 @@ async fn every_acknowledged_write_stays_on_a_disk() {
 
         cluster.assert_serves(SURVIVOR, "successor").await;
         for at in OLD {
-            if cluster.exit_reason(at).is_none() {
+            if cluster.is_running(at) {
                 // Old nodes that have replaced the survivor take it for a copy.
                 let goes_on = is_replaced && cluster.id(at) != cluster.id(SURVIVOR);
                 let text = if goes_on { "old" } else { "successor" };
                 cluster.assert_serves(at, text).await;
             }
         }
-        let all: Vec<_> = (0..cluster.machines.len()).collect();
-        cluster.crash(&all);
+        let all = 0..cluster.machines.len();
+        let running = all.clone().filter(|at| cluster.is_running(*at));
+        cluster.crash(&running.collect::<Vec<_>>());
         let rows = |at| {
             [
                 read_rows(cluster.disk(at).duplicate()),
                 cluster.set_aside(at),
             ]
         };
-        let rows = all.into_iter().flat_map(rows).flatten();
+        let rows = all.flat_map(rows).flatten();
         let stored: BTreeSet<_> = rows.map(|(key, _)| key).collect();
         acknowledged.retain(|key| !stored.contains(key));
         assert_eq!(acknowledged, [], "lost keys");

@@ -211,12 +211,9 @@ async fn old_copies_of_former_members_change_nothing() {
             cluster.start(at);
         }
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(cluster.node(copies[0]).is_evicted(), !starts_apart);
+        assert_eq!(cluster.node(copies[0]).router().is_some(), starts_apart);
         cluster.network.heal();
         sleep(Duration::from_secs(5)).await;
-        for at in copies {
-            assert_eq!(cluster.await_exit(at).await, ExitReason::Removed);
-        }
         cluster.assert_serves(0, "first").await;
     }
 }

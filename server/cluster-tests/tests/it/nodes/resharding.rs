@@ -384,16 +384,22 @@ async fn children_go_to_new_nodes_and_leave_removed_ones() {
     assert_eq!(versions(&cluster.database(5).await).await, before);
 }
 
+/// A power cut under lazy syncs ends in an automatic recovery.
 #[tokio::test(start_paused = true)]
 async fn recovered_child_never_repeats_an_epoch_of_its_parent() {
-    let mut cluster = Cluster::new(3).run().await;
+    let mut cluster = Cluster::new(3).on_disks(Fsync::EverySecond).run().await;
     let mut before = fill(&cluster.database(0).await, "v").await;
-    for count in [2, 4] {
+    for (count, is_automatic) in [(2, true), (4, false), (8, true)] {
         cluster.settle().await;
+        sleep(Duration::from_secs(2)).await;
         cluster.crash(&[1, 2]);
-        assert!(cluster.recover(0, &[1, 2]).await.is_ok());
-        cluster.start_all();
-        cluster.settle().await;
+        if is_automatic {
+            cluster.crash(&[0]);
+        } else {
+            assert!(cluster.recover(0, &[1, 2]).await.is_ok());
+            cluster.rejoin(&[1, 2]).await;
+        }
+        cluster = cluster.run().await;
         let recovered = versions(&cluster.database(0).await).await;
         assert!(
             recovered.len() == KEYS
@@ -560,7 +566,7 @@ async fn partial_copy_needs_the_consent_to_a_loss() {
     assert_eq!(cluster.recover(2, &[0, 1]).await, Err(refusal));
 }
 
-/// A far node draws each round of summaries out, so that new shards are founded in the middle of rounds.
+/// A far node draws each round of reports out, so that new shards are founded in the middle of rounds.
 #[tokio::test(start_paused = true)]
 async fn no_recovery_takes_a_new_shard_for_a_lost_one() {
     let cluster = Cluster::new(3).with(|config| config.recovery = RecoveryMode::Auto);
@@ -568,7 +574,7 @@ async fn no_recovery_takes_a_new_shard_for_a_lost_one() {
     recover_during_resharding(cluster).await;
 }
 
-/// Among near nodes, two rounds of summaries end before a new shard has its replicas.
+/// Among near nodes, a round of reports ends before a new shard has its replicas.
 #[tokio::test(start_paused = true)]
 async fn recovery_waits_for_the_founders_of_a_new_shard() {
     recover_during_resharding(Cluster::new(3)).await;
@@ -582,10 +588,10 @@ async fn recover_during_resharding(mut cluster: Cluster) {
     })
     .await;
     assert_eq!(cluster.reshard(0, 32).await, Ok(()));
-    let operators = (0..24).map(async |number| {
-        sleep(Duration::from_millis(70) * number).await;
+    let operators = (0..3).map(async |at| {
         while cluster.shards(0) < 32 {
-            let recovered = cluster.recover(number as usize % 3, &[]).await;
+            sleep(Duration::from_millis(70)).await;
+            let recovered = cluster.recover(at, &[]).await;
             assert_eq!(recovered.unwrap_or_default(), []);
         }
     });

@@ -1,4 +1,4 @@
-//! The death of a recovery's survivor, at any moment of the copy to the other nodes.
+//! The copy from a recovery's survivor to the other nodes, and the survivor's death at any moment of it.
 
 use std::time::Duration;
 
