@@ -274,7 +274,7 @@ fn recovery_target(dead: &[impl AsRef<str>], shards: &[u16]) -> String {
     let empty = shards.iter().map(|shard| format!("allow_empty={shard}"));
     format!(
         "/cluster/recover?{}",
-        Vec::from_iter(dead.chain(empty)).join("&")
+        dead.chain(empty).collect::<Vec<_>>().join("&")
     )
 }
 

@@ -58,8 +58,8 @@ fn node(id: Option<u64>, change: impl FnOnce(&mut ClusterStatus)) -> Fake {
 fn recover(nodes: &[&Fake], words: &str) -> Ran {
     let urls = nodes.iter().map(|node| node.url()).chain([no_server()]);
     let line = format!("cluster recover --retries 0 {words}");
-    let words = Vec::from_iter(line.split_whitespace());
-    trandb_at(&Vec::from_iter(urls).join(","), &words)
+    let words = line.split_whitespace().collect::<Vec<_>>();
+    trandb_at(&urls.collect::<Vec<_>>().join(","), &words)
 }
 
 fn recoveries(node: &Fake) -> Vec<String> {
@@ -75,13 +75,13 @@ fn plan_is_printed_and_changes_nothing() {
     assert_eq!(
         String::from_utf8_lossy(&ran.stdout),
         "\
-survivor  replica                     groups
-n1        EMPTY: ALL KEYS ARE LOST    shards 3
-n1        current 12 seconds ago      members, shards 0-2, 4-6, 8-255
-n4        of unknown age (restarted)  shards 7
+survivor  replica                   groups
+n1        EMPTY: ALL KEYS ARE LOST  shard 3
+n1        at most 12 seconds old    members, shards 0-2, 4-6, 8-255
+n4        of unknown age            shard 7
 
 Writes that the survivors lack are lost, even if they were acknowledged.
-These nodes can only return empty: n2 n3
+These nodes can only return empty, with their data in a checkpoint: n2 n3
 A resharding is undone, with all writes to the new shards 256-257
 The protocol version rises: the cluster cannot go back to the previous release.
 
@@ -100,7 +100,7 @@ fn recovery_prints_its_effects_and_the_next_steps() {
     let n1 = node(Some(1), |_| {});
     let text = recover(&[&n1], "n2 n&3 --allow-empty 3 --yes").ok();
     for part in [
-        "\nRecovered: members, shards 3\n",
+        "\nRecovered: members, shard 3\n",
         "previous release",
         "`trandb cluster remove NAME`",
     ] {

@@ -105,7 +105,7 @@ pub enum MapCommand {
 /// The log of a survivor, when it was chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SurvivorLog {
-    /// The epoch of the log; the default if the shard has restarted without all its keys.
+    /// The epoch of the log; 0 if the shard has restarted without all its keys.
     pub(crate) epoch: Epoch,
     /// Its last entry.
     pub(crate) last: LogPosition,

@@ -29,7 +29,7 @@ impl ClusterMap {
     /// Whether the last recovery of some shard has restarted it without all its keys.
     pub(crate) fn has_emptied_shard(&self) -> bool {
         let mut logs = self.survivor_logs.values();
-        logs.any(|log| log.epoch == Epoch::default())
+        logs.any(|log| log.epoch == Epoch(0))
     }
 
     /// Whether `shard` is known to have all committed writes of a log that ends at `last` in `epoch`.

@@ -37,8 +37,8 @@ pub struct Config {
     pub recovery: RecoveryMode,
     /// Returns a random number other than 0 that was never returned before.
     pub random: Arc<dyn Fn() -> u128 + Send + Sync>,
-    /// Returns the wall-clock time in milliseconds since 1970. Called once, by the node that
-    /// bootstraps a cluster: see [`clock`](trandb_database::clock).
+    /// Returns the wall-clock time in milliseconds since 1970. It sets the [clock](trandb_database::clock) of a new
+    /// cluster, and tells the age of a replica in a recovery.
     pub wall_clock: Arc<dyn Fn() -> LogTime + Send + Sync>,
 }
 

@@ -56,9 +56,12 @@ impl Entries {
     fn locate<'a>(&self, to: &'a Address) -> Option<Cow<'a, Address>> {
         let node = to.node;
         let listed = self.listed.get(&node).map(|listing| &listing.addr);
+        // A log may have the address of a former member, at which another side of the database runs now.
+        let has_other_side = !(self.barred.is_empty() && self.left_behind.is_empty());
+        let is_former = has_other_side && listed.is_none() && node != NodeId::NONE;
         let addr = match (self.announced(node), self.left_behind.get(&node)) {
             (Some(announced), _) => announced,
-            _ if self.barred.contains(&node) => return None,
+            _ if is_former || self.barred.contains(&node) => return None,
             (None, Some(left_behind)) => listed.filter(|listed| !left_behind.contains(*listed))?,
             (None, None) => listed.unwrap_or(&to.addr),
         };
@@ -188,6 +191,14 @@ mod tests {
         assert_eq!(route(&book), None);
         list(&book, "b");
         assert_eq!(route(&book), Some(at("b")));
+    }
+
+    #[test]
+    fn former_member_is_not_called_beside_another_side() {
+        let (copy, successor) = (AddressBook::default(), AddressBook::default());
+        copy.leave_behind([(NodeId(3), "a".to_owned())].into());
+        successor.set_listed(BTreeMap::new(), [NodeId(3)].into());
+        assert_eq!([route(&copy), route(&successor)], [None, None]);
     }
 
     #[test]

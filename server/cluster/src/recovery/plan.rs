@@ -5,7 +5,7 @@ use std::{
     num::NonZeroU16,
 };
 
-use trandb_common::{Partitioning, wire::cluster as wire};
+use trandb_common::wire::cluster as wire;
 use trandb_database::cluster_admin::AdminError;
 use trandb_engine::{Layout, ShardId};
 
@@ -204,12 +204,8 @@ impl<'a> Survey<'a> {
                 }
             }
         }
-        let patterns: Partitioning = patterns.clone();
-        map.record_layout(
-            NonZeroU16::MIN.saturating_add(count - 1),
-            &absent,
-            &patterns,
-        );
+        let (decided, patterns) = (NonZeroU16::MIN.saturating_add(count - 1), patterns.clone());
+        map.record_layout(decided, &absent, &patterns);
         let target = map.reachable_shard_counts().find(|it| it.get() > count);
         if let Some(target) = target.filter(|_| possible > count && map.next_child().is_none()) {
             map.reshard_partitioned(target, &absent, &patterns);
@@ -222,20 +218,13 @@ impl<'a> Survey<'a> {
         let summaries = self.summaries(Some(shard));
         let placement: &Placement = successor.placement(shard)?;
         let survivor = choose_survivor(placement, &summaries)?;
-        let known = summaries.values().map(|it| it.epoch);
-        let known = known.fold(
-            placement.epoch.max(self.map.shard_origin(shard)),
-            Epoch::max,
-        );
+        let mapped = placement.epoch.max(self.map.shard_origin(shard));
+        let known = (summaries.values()).fold(mapped, |all, it| all.max(it.epoch));
         let epoch = known.next().max(successor.earliest_recovery_epoch(shard));
         let replica = &summaries[&survivor];
         let is_empty = replica.last.is_none() || replica.is_partial;
         let log = SurvivorLog {
-            epoch: if is_empty {
-                Epoch::default()
-            } else {
-                replica.epoch
-            },
+            epoch: if is_empty { Epoch(0) } else { replica.epoch },
             last: replica.last.unwrap_or_default(),
             continued_in: epoch,
         };

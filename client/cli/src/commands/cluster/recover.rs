@@ -155,8 +155,8 @@ fn describe(plan: &RecoveryPlan) -> String {
     for group in &plan.groups {
         let age = match group.age_ms.map(Duration::from_millis) {
             _ if group.empty => "EMPTY: ALL KEYS ARE LOST".to_owned(),
-            Some(age) => format!("current {} ago", HumanDuration(age)),
-            None => "of unknown age (restarted)".to_owned(),
+            Some(age) => format!("at most {} old", HumanDuration(age)),
+            None => "of unknown age".to_owned(),
         };
         let survivor = escape::message(&group.survivor);
         rows.entry((survivor, age)).or_default().push(group.shard);
@@ -167,7 +167,9 @@ fn describe(plan: &RecoveryPlan) -> String {
     text += "\nWrites that the survivors lack are lost, even if they were acknowledged.\n";
     if !plan.dead.is_empty() {
         let dead = escape::message(&plan.dead.join(" "));
-        text = format!("{text}These nodes can only return empty: {dead}\n");
+        text = format!(
+            "{text}These nodes can only return empty, with their data in a checkpoint: {dead}\n"
+        );
     }
     if !plan.undone_shards.is_empty() {
         let shards = ranges(plan.undone_shards.iter().copied().map(Some).collect());
@@ -191,7 +193,8 @@ fn ranges(mut groups: Vec<Option<u16>>) -> String {
     });
     let mut text = runs.collect::<Vec<_>>().join(", ");
     if let Some(first) = text.find(|it: char| it.is_ascii_digit()) {
-        text.insert_str(first, "shards ");
+        let is_one = text[first..].chars().all(|it| it.is_ascii_digit());
+        text.insert_str(first, if is_one { "shard " } else { "shards " });
     }
     text
 }

@@ -126,11 +126,9 @@ pub(crate) async fn record_left_behind(groups: &Groups) -> bool {
     if groups.is_moving() || groups.other_nodes().iter().any(is_moving) {
         return false;
     }
-    let (barred, holders) = (groups.map(ClusterMap::barred_nodes), groups.other_holders());
-    let left = holders
-        .iter()
-        .filter(|to| groups.addresses.locate(to).is_none());
-    let left: BTreeSet<_> = left.map(|to| to.node).collect();
+    let (barred, mut left) = (groups.map(ClusterMap::barred_nodes), groups.other_holders());
+    left.retain(|to| groups.addresses.locate(to).is_none());
+    let left: BTreeSet<_> = left.iter().map(|to| to.node).collect();
     if left.is_subset(&barred) || !groups.members_group().is_leader() {
         return true;
     }

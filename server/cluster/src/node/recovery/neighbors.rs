@@ -136,13 +136,9 @@ fn yield_to(
     );
     let reason = exit_of_old_node(successor, me, &client.info);
     let barred = successor.barred_nodes();
-    let others = successor
-        .addresses()
-        .filter(|to| !barred.contains(&to.node));
-    let seeds = others.map(|to| to.addr).chain([addr.to_owned()]);
-    let seeds = lifecycle
-        .successor
-        .get_or_init(|| seeds.collect::<Vec<_>>().join(" "));
+    let others = (successor.addresses()).filter(|to| !barred.contains(&to.node));
+    let seeds: Vec<_> = others.map(|to| to.addr).chain([addr.to_owned()]).collect();
+    let seeds = lifecycle.successor.get_or_init(|| seeds.join(" "));
     match (&client.disk, reason) {
         (Some(disk), ExitReason::Rejoin) => disk.mark_as_old(seeds),
         (Some(disk), ExitReason::Removed | ExitReason::Superseded(_)) => {

@@ -90,8 +90,22 @@ impl Context {
             let _ = logged.apply(&command);
         }
         let logged = std::cmp::max_by_key(logged, map.clone(), ClusterMap::revision);
-        let holders = groups.other_holders().into_iter();
-        let holders = holders.filter_map(|to| Some(groups.addresses.locate(&to)?.addr));
+        let (mut replicas, now) = (
+            replica_reports(groups).collect::<Vec<_>>(),
+            (self.config.wall_clock)(),
+        );
+        for ((_, slot), report) in groups.shards().zip(&mut replicas[1..]) {
+            // The cluster's time may be behind the wall clock, so this is an upper bound.
+            let time = slot
+                .replica()
+                .map(|it| it.read_with(|it| it.shard().clock().0));
+            let age = time
+                .filter(|it| *it > 0)
+                .and_then(|it| now.0.checked_sub(it));
+            report.age_ms = report.age_ms.or(age);
+        }
+        let others = groups.other_nodes().into_iter();
+        let others = others.filter_map(|to| Some(groups.addresses.locate(&to)?.addr));
         Report {
             node: groups.node,
             info: groups.info.clone(),
@@ -99,8 +113,8 @@ impl Context {
             is_serving: !groups.is_paused() && groups.has_members_leader(),
             map: WholeMap(Box::new(map)),
             logged_map: WholeMap(Box::new(logged)),
-            peers: holders.chain(self.config.seeds.clone()).collect(),
-            replicas: replica_reports(groups).collect(),
+            peers: others.chain(self.config.seeds.clone()).collect(),
+            replicas,
         }
     }
 }
