@@ -183,7 +183,8 @@ impl Process<'_> {
     async fn dismissed(&self) {
         match self.node.exit_reason().await {
             ExitReason::Removed if self.directory.is_some() => info!(
-                "shutting down: removed from the cluster. To join again, start with an empty data directory"
+                "shutting down: removed from the cluster. To join again, start with an empty data directory. \
+                 Keep this one if it may have writes that a recovery has lost"
             ),
             ExitReason::Removed => info!("shutting down: removed from the cluster"),
             ExitReason::Rejoin => {

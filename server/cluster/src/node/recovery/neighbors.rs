@@ -115,6 +115,8 @@ impl Neighbor {
 /// The exit of the old node `node`, once it meets the `successor`.
 fn exit_of_old_node(successor: &ClusterMap, node: NodeId, info: &NodeInfo) -> ExitReason {
     match successor.members().get(&info.name) {
+        // The survivors have missed that it had joined.
+        None if successor.name_owner(&info.name).is_none() => ExitReason::Rejoin,
         None => ExitReason::Removed,
         Some(owner) if successor.is_old(owner.node) => ExitReason::Rejoin,
         Some(owner) if owner.node > node => ExitReason::Superseded(owner.node),
