@@ -135,7 +135,7 @@ pub enum MapReply {
     WrongPredecessor(NodeId),
     /// No change: there are [`MEMBERS_MAX`](crate::limits::MEMBERS_MAX) members.
     Full,
-    /// No change: the cluster would be empty.
+    /// No change: the cluster would be empty, or have only old nodes.
     LastMember,
     /// No change: the command names an invalid address or number of shards, an unknown shard, an unknown node or
     /// another epoch of the cluster.

@@ -538,7 +538,7 @@ impl ClusterMap {
         let Some(name) = name.map(|(name, _)| name.clone()) else {
             return MapReply::Ack;
         };
-        if self.members.len() == 1 {
+        if (self.node_ids().iter()).all(|it| *it == node || self.is_old(*it)) {
             return MapReply::LastMember;
         }
         let member = self.members.remove(&name);

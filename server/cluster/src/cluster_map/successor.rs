@@ -132,7 +132,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::cluster_map::tests::initial_map;
+    use crate::cluster_map::{MapReply, tests::initial_map};
 
     /// Recovers a copy of `map` once for each element of `steps`: like an earlier release if it is `false`.
     fn recovered(map: &ClusterMap, survivor: u64, steps: &[bool]) -> ClusterMap {
@@ -148,6 +148,17 @@ mod tests {
             }
         }
         ClusterMap::decode(&map.encode()).expect("its own encoding")
+    }
+
+    #[test]
+    fn last_admitted_member_cannot_be_removed() {
+        let (mut map, node) = (initial_map(), NodeId(1));
+        let admitted = [(node, map.info(node).unwrap().clone())].into();
+        map.found_successor(ClusterId(9), node, &admitted, &BTreeSet::new());
+        assert_eq!(
+            [1, 2].map(|it| map.remove(NodeId(it))),
+            [MapReply::LastMember, MapReply::Removed]
+        );
     }
 
     proptest! {

@@ -34,9 +34,14 @@ impl ClusterMap {
 
     /// Whether `shard` is known to have all committed writes of a log that ends at `last` in `epoch`.
     pub(crate) fn has_continued(&self, shard: ShardId, epoch: Epoch, last: LogPosition) -> bool {
-        self.survivor_logs.get(&shard).is_some_and(|log| {
-            log.continued_in == self.shard_epoch(shard) && log.epoch == epoch && last <= log.last
-        })
+        // A log from before a split may have the last copy of an emptied child's keys.
+        let log = self.survivor_logs.get(&shard);
+        log.filter(|_| !self.has_emptied_shard())
+            .is_some_and(|log| {
+                log.continued_in == self.shard_epoch(shard)
+                    && log.epoch == epoch
+                    && last <= log.last
+            })
     }
 }
 
@@ -70,6 +75,9 @@ mod tests {
             let found = map.has_continued(shard, Epoch(epoch), last);
             assert_eq!(found, expected, "{last:?} in epoch {epoch}");
         }
+        let (mut emptied, epoch) = (map.clone(), Epoch(0));
+        emptied.recover_from(ShardId(1), survivor, SurvivorLog { epoch, ..log });
+        assert!(!emptied.has_continued(shard, Epoch(2), at(3, 10)));
         let _ = map.apply(&MapCommand::Recover {
             shard,
             epoch: Epoch(4),
