@@ -90,6 +90,10 @@ impl Simulation<'_> {
         if self.old_hosts(host).is_empty() {
             self.recover(host, host, None)?;
         }
+        // A removed node may still be needed as a voter, and may exit at any time.
+        if self.cluster.lock().nodes().any(|(_, it)| it.is_evicted()) {
+            return Ok(false);
+        }
         let mut old = self.old_hosts(host);
         old.truncate(count);
         // A node that has yet to join could join either side.
