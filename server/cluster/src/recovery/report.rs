@@ -28,7 +28,7 @@ pub struct Report {
     pub(crate) node: NodeId,
     pub(crate) info: NodeInfo,
     pub(crate) is_frozen: bool,
-    /// Whether it serves clients, and hears the leader of the members group.
+    /// Whether it serves clients. After a restart that takes a majority of the members.
     pub(crate) is_serving: bool,
     /// Its newest map.
     pub(crate) map: WholeMap,

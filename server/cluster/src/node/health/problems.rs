@@ -77,7 +77,9 @@ impl ProblemKind {
     pub fn remedy(&self) -> &'static str {
         match self {
             Self::DiskStalled => "Check the disk of its --data-dir, or replace the node.",
-            Self::DiskFull => "Free space on the disk of its --data-dir, or delete keys.",
+            Self::DiskFull => {
+                "Free space on the disk of its --data-dir, move checkpoints away, or delete keys."
+            }
             Self::MemoryFull => "Delete keys, or give it more memory and raise --memory-limit.",
             Self::ShardsDeclined(_) => "Add a node, raise --memory-limit, or delete keys.",
             Self::RemovedVoterDown => {

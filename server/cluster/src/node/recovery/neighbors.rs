@@ -159,11 +159,7 @@ pub(in crate::node) async fn check_restart(
 ) -> Result<Option<ClusterMap>, ExitReason> {
     let (client, seeds) = (&*joiner.client, &joiner.config.seeds);
     let neighbors = Neighbor::find_all(client, joiner.responders.clone()).await;
-    let of_side = |side| {
-        neighbors
-            .iter()
-            .filter(move |it| it.side(own) == Some(side))
-    };
+    let of_side = |side| (neighbors.iter()).filter(move |it| it.side(own) == Some(side));
     let is_frozen = (client.disk.as_ref()).is_some_and(|disk| disk.is_frozen(own.cluster()));
     let successors =
         || (neighbors.iter()).filter_map(|it| Some((&*it.addr, &it.as_successor(own)?.1)));
@@ -242,10 +238,8 @@ impl Context {
         }
         for (neighbor, (node, map)) in successors() {
             // A copy runs at other addresses than its original.
-            let is_in_place = own
-                .info(*node)
-                .is_some_and(|it| it.peer_addr == neighbor.addr);
-            if is_in_place || !has_majority {
+            let listed = own.info(*node).map(|it| &it.peer_addr);
+            if listed == Some(&neighbor.addr) || !has_majority {
                 self.leave_cluster();
                 let (successor, me) = ((&*neighbor.addr, map), self.groups.node);
                 let reason = yield_to(successor, me, &self.client, &self.lifecycle);

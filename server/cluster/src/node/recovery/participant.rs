@@ -110,7 +110,7 @@ impl Context {
             node: groups.node,
             info: groups.info.clone(),
             is_frozen,
-            is_serving: !groups.is_paused() && groups.has_members_leader(),
+            is_serving: !groups.is_paused(),
             map: WholeMap(Box::new(map)),
             logged_map: WholeMap(Box::new(logged)),
             peers: others.chain(self.config.seeds.clone()).collect(),
