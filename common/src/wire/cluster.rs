@@ -292,8 +292,8 @@ pub struct PlannedGroup {
     pub shard: Option<u16>,
     /// The name of the node whose replica would survive.
     pub survivor: String,
-    /// The time since that replica was last known to be current, in milliseconds. `null` if it has not heard from a
-    /// leader since its start.
+    /// The time since that replica was last known to be current, in milliseconds. After a restart of the node
+    /// it is the time since the replica's last command. `null` if that is unknown too.
     #[cfg_attr(feature = "openapi", schema(required))]
     pub age_ms: Option<u64>,
     /// Whether the shard would lose all its keys, because no whole replica is left.
