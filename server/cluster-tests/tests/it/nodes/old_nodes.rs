@@ -148,11 +148,10 @@ async fn member_that_the_survivor_has_missed_keeps_its_newer_writes() {
     cluster.join(SURVIVOR).await;
     cluster.recover(SURVIVOR, &OLD).await.expect("recovered");
 
-    cluster.start(missed);
-    assert_eq!(cluster.await_exit(missed).await, ExitReason::Removed);
-    cluster.stop(missed).await;
-    cluster.assert_serves(SURVIVOR, "common").await;
-    let rows = read_rows(cluster.disk(missed).duplicate());
+    cluster.rejoin(&[missed]).await;
+    within(20, "it is ready", || cluster.is_ready(missed)).await;
+    cluster.assert_serves(missed, "common").await;
+    let rows = cluster.set_aside(missed);
     assert_eq!(rows, [(key("k"), "newer".to_owned())].into());
 }
 
