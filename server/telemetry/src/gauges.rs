@@ -547,7 +547,7 @@ mod tests {
         register_findings(&cluster, &mut registry);
         encode(&mut text, &registry).expect("text");
 
-        let samples = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let expected = [
             "cluster_resharding_stalled 0",
             "cluster_recovered_apart 1",

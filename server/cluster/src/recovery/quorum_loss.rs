@@ -195,10 +195,8 @@ pub(crate) mod tests {
     #[test]
     fn empty_shard_restarts_on_placed_voter() {
         let at = |nodes: &[u64]| {
-            survivor(
-                FIRST,
-                &Vec::from_iter(nodes.iter().map(|it| (*it, empty()))),
-            )
+            let replicas: Vec<_> = nodes.iter().map(|it| (*it, empty())).collect();
+            survivor(FIRST, &replicas)
         };
         assert_eq!([at(&[1, 2, 3]), at(&[3, 1]), at(&[7])], [2, 1, 7].map(Some));
     }

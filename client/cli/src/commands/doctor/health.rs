@@ -141,7 +141,8 @@ pub(super) fn check(survey: &Survey, report: &mut Report) {
     members(survey, report);
     node_problems(survey, report);
     let checkpoints = survey.nodes.iter().flat_map(|node| &node.checkpoints);
-    for (member, path) in BTreeSet::from_iter(checkpoints.map(|it| (&it.member, &it.path))) {
+    let checkpoints: BTreeSet<_> = checkpoints.map(|it| (&it.member, &it.path)).collect();
+    for (member, path) in checkpoints {
         report.add_at(
             member,
             CHECKPOINT,

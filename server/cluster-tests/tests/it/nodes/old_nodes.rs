@@ -120,7 +120,9 @@ async fn old_nodes_without_a_place_exit_at_every_start_and_keep_their_files() {
         assert_eq!(cluster.await_exit(2).await, ExitReason::Superseded(owner));
 
         cluster.crash(&[SURVIVOR, 1, 2, new]);
-        OLD.into_iter().for_each(|at| cluster.start(at));
+        for at in OLD {
+            cluster.start(at);
+        }
         for at in OLD {
             assert_ne!(cluster.await_exit(at).await, ExitReason::Rejoin);
             assert!(cluster.node(at).router().is_none());
@@ -172,7 +174,9 @@ async fn minority_that_starts_first_serves_nothing_and_stops_no_survivor() {
     cluster.write(survivors[0], "k", "successor").await;
     cluster.crash(&survivors);
 
-    old.iter().for_each(|at| cluster.start(*at));
+    for at in &old {
+        cluster.start(*at);
+    }
     sleep(Duration::from_secs(10)).await;
     for at in &old {
         cluster.assert_serves_nothing(*at).await;
@@ -191,7 +195,9 @@ async fn survivor_beside_the_running_old_cluster_exits_and_starts_once_that_has_
         let (ours, theirs) = (cluster.id(SURVIVOR), cluster.id(1));
         cluster.crash(&[0, 1, 2]);
         cluster.network.heal();
-        OLD.into_iter().for_each(|at| cluster.start(at));
+        for at in OLD {
+            cluster.start(at);
+        }
         cluster.settle().await;
         if is_removed {
             cluster.remove(1, SURVIVOR).await;
@@ -223,7 +229,9 @@ async fn one_side_goes_on_if_both_start_together() {
         cluster = cluster.with(|config| config.seeds.push("silent:8081".to_owned()));
         cluster.network.heal();
         let first: &[usize] = if lead_ms > 0 { &[SURVIVOR] } else { &OLD };
-        first.iter().for_each(|at| cluster.start(*at));
+        for at in first {
+            cluster.start(*at);
+        }
         sleep(Duration::from_millis(lead_ms.unsigned_abs())).await;
         cluster.start_all();
         sleep(Duration::from_secs(15)).await;

@@ -139,7 +139,9 @@ async fn successor_has_another_id_of_the_same_database_and_continues_healthy_sha
     assert!(new != old && new.0 >> 64 == old.0 >> 64, "{old} and {new}");
 
     cluster.crash(&running);
-    running.iter().for_each(|at| cluster.start(*at));
+    for at in &running {
+        cluster.start(*at);
+    }
     within(20, "all are ready", || {
         running.iter().all(|at| cluster.is_ready(*at))
     })
