@@ -173,6 +173,24 @@ async fn running_original_does_not_yield_to_a_recovered_copy_among_its_seeds() {
     cluster.join(1).await;
     cluster.recover(3, &[1, 2]).await.expect("recovered");
     assert_original_is_unharmed(&cluster).await;
+
+    cluster.stop(1).await;
+    cluster.join(1).await;
+    assert_original_is_unharmed(&cluster).await;
+}
+
+/// The only seed of the copy is its own address, which its map lists for another node.
+#[tokio::test(start_paused = true)]
+async fn copy_at_the_address_of_a_dead_member_calls_no_original() {
+    let mut cluster = Cluster::new(3).on_disks(Fsync::Always).run().await;
+    cluster.crash(&[0, 2]);
+    let copy = cluster.copy(0);
+    let addr = cluster.machines[2].config.info.peer_addr.clone();
+    let config = &mut cluster.machines[copy].config;
+    (config.info.peer_addr, config.seeds) = (addr.clone(), vec![addr]);
+    cluster.join(copy).await;
+    sleep(Duration::from_secs(10)).await;
+    assert!(!cluster.network.has_dialed(copy, "n2:8081"));
 }
 
 /// The founders have left, but old copies of their directories still have a majority.

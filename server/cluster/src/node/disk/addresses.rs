@@ -52,7 +52,7 @@ impl AddressHistory {
         let others = || map.addresses().filter(|to| to.node != me);
         let has_cluster_moved = history.listed(map, me) != addr
             && seeds.contains(addr)
-            && !others().any(|to| seeds.contains(&to.addr));
+            && !others().any(|to| to.addr != *addr && seeds.contains(&to.addr));
         if has_cluster_moved && others().next().is_some() {
             if is_first_start {
                 // At a later start, the log may have the addresses from after this move.

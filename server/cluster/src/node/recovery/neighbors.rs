@@ -3,7 +3,7 @@
 //! | it finds | at its start | while it runs |
 //! |---|---|---|
 //! | a successor that has admitted it | starts frozen | adopts the successor's map |
-//! | any other successor | yields | yields, unless the successor may be a copy and its own cluster has a majority |
+//! | any other successor | yields, unless that may be a copy and its own cluster runs | the same |
 //! | its ancestor, serving clients | exits, unless its own cluster serves too | reports it |
 //! | a sibling | starts | reports it |
 //!
@@ -106,9 +106,16 @@ impl Neighbor {
         self.report.as_ref().is_some_and(|it| it.is_serving)
     }
 
-    /// Its id and its map, if it belongs to a successor of the `own` cluster.
-    fn as_successor(&self, own: &ClusterMap) -> Option<&(NodeId, ClusterMap)> {
-        (self.map.as_ref()).filter(|(_, map)| own.side_of(map) == Side::Successor)
+    /// Whether it runs at its address in the `own` map. A copy runs at another one.
+    fn is_in_place(&self, own: &ClusterMap) -> bool {
+        let listed = self.map.as_ref().and_then(|(node, _)| own.info(*node));
+        listed.is_some_and(|it| it.peer_addr == self.addr)
+    }
+
+    /// Its map, if it belongs to a successor of the `own` cluster.
+    fn as_successor(&self, own: &ClusterMap) -> Option<&ClusterMap> {
+        let (_, map) = self.map.as_ref()?;
+        (own.side_of(map) == Side::Successor).then_some(map)
     }
 }
 
@@ -161,8 +168,9 @@ pub(in crate::node) async fn check_restart(
     let neighbors = Neighbor::find_all(client, joiner.responders.clone()).await;
     let of_side = |side| (neighbors.iter()).filter(move |it| it.side(own) == Some(side));
     let is_frozen = (client.disk.as_ref()).is_some_and(|disk| disk.is_frozen(own.cluster()));
-    let successors =
-        || (neighbors.iter()).filter_map(|it| Some((&*it.addr, &it.as_successor(own)?.1)));
+    let is_running = of_side(Side::Own).any(Neighbor::is_serving);
+    let heeded = || (neighbors.iter()).filter(|it| !is_running || it.is_in_place(own));
+    let successors = || heeded().filter_map(|it| Some((&*it.addr, it.as_successor(own)?)));
     if let Some(successor) = successors().next()
         && !(is_frozen && successors().any(|(_, map)| map.has_admitted(own, me)))
     {
@@ -172,7 +180,7 @@ pub(in crate::node) async fn check_restart(
     let would_rejoin = |it: &Report| exit_of_old_node(own, it.node, &it.info) == ExitReason::Rejoin;
     let ancestor =
         of_side(Side::Ancestor).find(|it| it.is_serving() && it.report.iter().any(would_rejoin));
-    let ancestor = ancestor.filter(|_| !of_side(Side::Own).any(Neighbor::is_serving));
+    let ancestor = ancestor.filter(|_| !is_running);
     // A single stranger among the seeds must not keep the members from starting.
     let peers = neighbors.iter().filter(|it| it.cluster == own.cluster());
     let mut strangers = of_side(Side::Foreign).filter(|it| seeds.contains(&it.addr));
@@ -231,21 +239,18 @@ impl Context {
     async fn meet(self: &Arc<Self>, neighbors: &[Neighbor], has_majority: bool) -> Vec<String> {
         let own = self.groups.map(Clone::clone);
         let successors = || (neighbors.iter()).filter_map(|it| Some((it, it.as_successor(&own)?)));
-        if let Some((_, (_, map))) = successors().find(|(_, (_, map))| self.is_admitted_by(map)) {
+        if let Some((_, map)) = successors().find(|(_, map)| self.is_admitted_by(map)) {
             let adopt = RecoveryRequest::Adopt(WholeMap(Box::new(map.clone())));
             self.take_recovery_step(adopt).await;
             return Vec::new();
         }
-        for (neighbor, (node, map)) in successors() {
-            // A copy runs at other addresses than its original.
-            let listed = own.info(*node).map(|it| &it.peer_addr);
-            if listed == Some(&neighbor.addr) || !has_majority {
-                self.leave_cluster();
-                let (successor, me) = ((&*neighbor.addr, map), self.groups.node);
-                let reason = yield_to(successor, me, &self.client, &self.lifecycle);
-                self.lifecycle.request_exit(reason);
-                return Vec::new();
-            }
+        let is_heeded = |it: &Neighbor| !has_majority || it.is_in_place(&own);
+        if let Some((it, map)) = successors().find(|(it, _)| is_heeded(it)) {
+            self.leave_cluster();
+            let (successor, me) = ((&*it.addr, map), self.groups.node);
+            let reason = yield_to(successor, me, &self.client, &self.lifecycle);
+            self.lifecycle.request_exit(reason);
+            return Vec::new();
         }
         let others = neighbors.iter().filter(|it| match it.side(&own) {
             Some(Side::Successor | Side::Sibling) => true,

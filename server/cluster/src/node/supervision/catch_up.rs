@@ -1,6 +1,6 @@
 //! Brings a node back that has restarted with its data. The node is not ready until then.
 //!
-//! It serves nothing at all until it has seen the members group with a majority.
+//! It serves only stale reads until it has seen the members group with a majority.
 //!
 //! A replica has caught up once it has applied the log that a leader had after the restart. The leader's
 //! term must not be behind the replica's own. That log contains every entry that the replica has ever
