@@ -1,49 +1,33 @@
 //! Marks: keys that the operator writes once, on any side of a deployment. Their later whereabouts show a deleted
 //! write, and sides that have mixed.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-
 use bytes::Bytes;
 use http::Response;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use trandb_client::TransportError;
-use trandb_cluster::node::{StoredReplica, read_replicas};
-use trandb_model::api::{Call, Query, Reply, Request, Transaction, Write};
-use trandb_simulation::{Driver as _, journal_options};
-use trandb_storage::{DataDir, Fsync, disk::SimulatedDisk};
-
-use super::{
-    machine::checkpoints, process::endpoint, simulation::Simulation, state::QueuedRequest,
-};
-use crate::faults::network::Upload;
-
-/// The number of marks that are written at once, so that most shards get one.
-const BATCH: usize = 4;
-
-/// The time after which a node counts as not serving.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+use trandb_model::api::{Call, Reply};
 
 /// The marks of a run, in the order of their requests.
 #[derive(Default)]
-pub(super) struct Marks(Vec<Mark>);
+pub(super) struct Marks(pub(super) Vec<Mark>);
 
-struct Mark {
-    key: String,
+pub(super) struct Mark {
+    pub(super) key: String,
     /// Whether it was sent to a node that is apart.
-    is_apart: bool,
-    write: Exchange,
+    pub(super) is_apart: bool,
+    pub(super) write: Exchange,
 }
 
 /// A request to a process, and its reply.
-struct Exchange {
-    call: Call,
-    response: Option<oneshot::Receiver<Result<Response<Bytes>, TransportError>>>,
-    reply: Option<Reply>,
+pub(super) struct Exchange {
+    pub(super) call: Call,
+    pub(super) response: Option<oneshot::Receiver<Result<Response<Bytes>, TransportError>>>,
+    pub(super) reply: Option<Reply>,
 }
 
 impl Exchange {
     /// Takes the response, if it has arrived. Returns whether it may still arrive.
-    fn is_pending(&mut self) -> bool {
+    pub(super) fn is_pending(&mut self) -> bool {
         match self.response.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return true,
             Some(Ok(Ok(response))) => self.reply = Some(self.call.decode(&response)),
@@ -54,7 +38,7 @@ impl Exchange {
     }
 
     /// Whether the key exists, if the node has served the request.
-    fn finds_key(&mut self) -> Option<bool> {
+    pub(super) fn finds_key(&mut self) -> Option<bool> {
         self.is_pending();
         match self.reply.as_ref()? {
             Reply::Committed(_) => Some(true),
@@ -69,152 +53,4 @@ impl Marks {
     pub(super) fn next(&self) -> usize {
         self.0.len()
     }
-}
-
-impl Simulation<'_> {
-    /// Sends some marks to these hosts in turn, and does not wait.
-    pub(super) fn write_marks(&mut self, hosts: &[usize]) {
-        for host in hosts.iter().cycle().take(BATCH) {
-            let key = format!("ledger-mark-{}", self.operator.marks.next());
-            let mut transaction = Transaction::default();
-            let put = Write::Put(key.clone(), "set".into(), None, None);
-            transaction.writes.push(put);
-            let is_apart = self.cluster.lock().is_apart(*host);
-            let mark = Mark {
-                key,
-                is_apart,
-                write: self.send(*host, Call::Write(transaction)),
-            };
-            self.operator.marks.0.push(mark);
-        }
-    }
-
-    /// Waits for the responses to the marks from `first` on.
-    pub(super) fn await_marks(&mut self, first: usize) -> Result<(), String> {
-        let deadline = self.now() + RESPONSE_TIMEOUT;
-        while self.now() < deadline
-            && (self.operator.marks.0[first..].iter_mut()).any(|mark| mark.write.is_pending())
-        {
-            self.advance()?;
-        }
-        Ok(())
-    }
-
-    /// Whether any of these hosts serves a write or a read.
-    pub(super) fn serves_anything(&mut self, hosts: &[usize]) -> Result<bool, String> {
-        let first = self.operator.marks.next();
-        self.write_marks(hosts);
-        let reads = self.read_marks(hosts, first)?;
-        self.await_marks(first)?;
-        let mut marks = self.operator.marks.0[first..].iter_mut();
-        Ok(!reads.is_empty() || marks.any(|mark| mark.write.finds_key().is_some()))
-    }
-
-    /// Checks the marks from `first` on, which were sent after two sides had parted. A node that serves must have those
-    /// that its side has acknowledged, and none of the other side.
-    pub(super) fn check_sides(&mut self, hosts: &[usize], first: usize) -> Result<(), String> {
-        let marks = self.operator.marks.0.iter_mut();
-        let acknowledged: Vec<_> = marks.map(|it| it.write.finds_key().is_some()).collect();
-        for (host, number, is_found) in self.read_marks(hosts, first)? {
-            let Mark { key, is_apart, .. } = &self.operator.marks.0[number];
-            let is_own = *is_apart == self.cluster.lock().is_apart(host);
-            if is_found && !is_own {
-                return Err(format!(
-                    "a node serves a write of the other side: {key} at host {host}"
-                ));
-            }
-            if !is_found && is_own && acknowledged[number] {
-                return Err(format!(
-                    "a side has lost its own write: {key} at host {host}"
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks at the end of a run that the cluster has no mark of another side, and that each acknowledged mark is on
-    /// some disk. Lazy syncs may lose marks.
-    pub(super) fn check_marks(&mut self) -> Result<(), String> {
-        for (host, number, is_found) in self.read_marks(&self.running_hosts()[..1], 0)? {
-            let Mark { key, is_apart, .. } = &self.operator.marks.0[number];
-            if is_found && *is_apart {
-                return Err(format!(
-                    "a node serves a write of the other side: {key} at host {host}"
-                ));
-            }
-        }
-        if self.is_lazy() {
-            return Ok(());
-        }
-        let mut stored = BTreeSet::new();
-        for (host, machine) in &self.cluster.lock().machines {
-            let present = machine.disk.as_ref().map(|used| &used.disk);
-            for disk in machine.retired.iter().chain(present) {
-                for directory in checkpoints(disk).chain([disk.duplicate()]) {
-                    let keys = stored_keys(directory).map_err(|error| {
-                        format!("a directory cannot be exported: host {host}: {error}")
-                    })?;
-                    stored.extend(keys);
-                }
-            }
-        }
-        for mark in &mut self.operator.marks.0 {
-            if mark.write.finds_key().is_some() && !stored.contains(&mark.key) {
-                return Err(format!("an acknowledged write is on no disk: {}", mark.key));
-            }
-        }
-        Ok(())
-    }
-
-    /// Reads the marks from `first` on at each host. Returns the host and the mark of each read that was served, and
-    /// whether the mark was found.
-    fn read_marks(
-        &mut self,
-        hosts: &[usize],
-        first: usize,
-    ) -> Result<Vec<(usize, usize, bool)>, String> {
-        let mut reads = Vec::new();
-        for (number, mark) in self.operator.marks.0.iter().enumerate().skip(first) {
-            let read = || Call::Read(Query::Get(mark.key.clone(), None), None);
-            reads.extend(hosts.iter().map(|it| (*it, number, self.send(*it, read()))));
-        }
-        let deadline = self.now() + RESPONSE_TIMEOUT;
-        while self.now() < deadline && reads.iter_mut().any(|(.., read)| read.is_pending()) {
-            self.advance()?;
-        }
-        let served = reads.into_iter();
-        Ok(served
-            .filter_map(|(host, number, mut read)| Some((host, number, read.finds_key()?)))
-            .collect())
-    }
-
-    /// Sends a request to the process of a host, past the load balancer.
-    fn send(&self, host: usize, call: Call) -> Exchange {
-        let (sender, response) = oneshot::channel();
-        let request = Request { call, token: None };
-        if let Some(process) = self.cluster.lock().side_of(host).get(&host) {
-            // A process that stops drops the request.
-            let _ = process.requests.send(QueuedRequest {
-                endpoint: endpoint(host).parse().expect("a legal endpoint"),
-                request: request.to_http(),
-                upload: Upload::Whole,
-                response: sender,
-                chunks: None,
-            });
-        }
-        Exchange {
-            call: request.call,
-            response: Some(response),
-            reply: None,
-        }
-    }
-}
-
-/// The keys that an export of a directory has.
-fn stored_keys(disk: SimulatedDisk) -> Result<Vec<String>, Box<dyn std::error::Error>> {
-    disk.restart_process();
-    let directory = DataDir::on_disk(Arc::new(disk))?;
-    let replicas = read_replicas(&directory, journal_options(Fsync::Always))?;
-    let rows = replicas.iter().flat_map(StoredReplica::rows);
-    Ok(rows.map(|row| row.key.to_string()).collect())
 }

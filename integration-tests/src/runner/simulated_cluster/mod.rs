@@ -20,6 +20,7 @@
 mod adapt;
 mod failpoints;
 mod machine;
+mod marking;
 mod marks;
 mod operator;
 mod operator_state;

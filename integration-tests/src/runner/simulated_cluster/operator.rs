@@ -8,15 +8,14 @@ use trandb_simulation::{
 };
 use trandb_storage::disk::SimulatedDisk;
 
-use super::{machine::Machine, recovery::Interruption, simulation::Simulation};
+use super::{
+    machine::Machine, operator_state::WHOLE_WITHIN, recovery::Interruption, simulation::Simulation,
+};
 use crate::{
     programs::Stage,
     runner::wall_clock,
     scenario::{Deployment, Operation},
 };
-
-/// The time in which a cluster without faults must become whole.
-pub(super) const WHOLE_WITHIN: Duration = Duration::from_mins(1);
 
 /// The time after a loss in which the transactions that it has hit are resolved.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(20);

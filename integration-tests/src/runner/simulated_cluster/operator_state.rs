@@ -12,6 +12,9 @@ use crate::{
     scenario::ClusterPlan,
 };
 
+/// The time in which a cluster without faults must become whole.
+pub(super) const WHOLE_WITHIN: Duration = Duration::from_mins(1);
+
 /// The state of the operator.
 pub(super) struct Operator {
     pub(super) stage: watch::Sender<Stage>,

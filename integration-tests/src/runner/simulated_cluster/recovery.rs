@@ -13,8 +13,8 @@ use trandb_engine::{ReadReply, ShardId, route};
 use trandb_simulation::{Driver as _, Invariants, host_name};
 
 use super::{
-    machine::node_name, operator::WHOLE_WITHIN, process::RECOVERY_TIMEOUT, simulation::Simulation,
-    state::RecoveryRequest,
+    machine::node_name, operator_state::WHOLE_WITHIN, process::RECOVERY_TIMEOUT,
+    simulation::Simulation, state::RecoveryRequest,
 };
 
 /// The time in which the last messages of the dead arrive, and the survivors load their disks.

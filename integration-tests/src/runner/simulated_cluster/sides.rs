@@ -13,7 +13,7 @@ use trandb_cluster::{
 use trandb_simulation::{Driver as _, Fault, host_name};
 
 use super::{
-    operator::WHOLE_WITHIN,
+    operator_state::WHOLE_WITHIN,
     recovery::{AFTERMATH_MS, is_member, reports},
     simulation::Simulation,
 };
