@@ -47,7 +47,6 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
     (
         "faults",
         &[
-            "error not_ready",
             "error request_timeout",
             "error host_not_allowed",
             "error unsupported_transfer_coding",
