@@ -32,7 +32,7 @@ fn plan() -> Value {
     };
     let groups = (0..256).map(Some).chain([None]).map(group);
     json!({
-        "groups": Vec::from_iter(groups), "admitted": ["n1", "n4"], "dead": ["n2", "n3"],
+        "groups": groups.collect::<Vec<_>>(), "admitted": ["n1", "n4"], "dead": ["n2", "n3"],
         "undone_shards": [256, 257], "ends_rollback": true,
     })
 }
