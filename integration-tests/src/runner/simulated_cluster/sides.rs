@@ -214,10 +214,12 @@ impl Simulation<'_> {
                         reports(it, |kind| matches!(kind, ProblemKind::OtherCluster(_)))
                     })
                 };
-                let unaware = [ours, theirs]
+                // A side may never have learned the address of a node that has moved.
+                let is_in_place = |host: &usize| cluster.machines[host].moves == 0;
+                let unaware = [(ours, theirs), (theirs, ours)]
                     .into_iter()
-                    .find(|side| !side.iter().any(knows));
-                unaware.map(|hosts| format!("hosts {hosts:?}"))
+                    .find(|(side, other)| other.iter().any(is_in_place) && !side.iter().any(knows));
+                unaware.map(|(hosts, _)| format!("hosts {hosts:?}"))
             },
         )?;
         self.mark_both_sides(ours, theirs, first_mark)?;

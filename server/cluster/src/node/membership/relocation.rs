@@ -126,9 +126,12 @@ pub(crate) async fn record_left_behind(groups: &Groups) -> bool {
     if groups.is_moving() || groups.other_nodes().iter().any(is_moving) {
         return false;
     }
-    let (barred, mut left) = (groups.map(ClusterMap::barred_nodes), groups.other_holders());
-    left.retain(|to| groups.addresses.locate(to).is_none());
-    let left: BTreeSet<_> = left.iter().map(|to| to.node).collect();
+    // The address book may lack a node that has just joined.
+    let (barred, last) = groups.map(|map| (map.barred_nodes(), map.last_node_id()));
+    groups.follow_map();
+    let is_left = |to: &Address| to.node <= last && groups.addresses.locate(to).is_none();
+    let left = groups.other_holders().into_iter().filter(is_left);
+    let left: BTreeSet<_> = left.map(|to| to.node).collect();
     if left.is_subset(&barred) || !groups.members_group().is_leader() {
         return true;
     }

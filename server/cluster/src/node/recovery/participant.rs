@@ -90,10 +90,8 @@ impl Context {
             let _ = logged.apply(&command);
         }
         let logged = std::cmp::max_by_key(logged, map.clone(), ClusterMap::revision);
-        let (mut replicas, now) = (
-            replica_reports(groups).collect::<Vec<_>>(),
-            (self.config.wall_clock)(),
-        );
+        let mut replicas: Vec<_> = replica_reports(groups).collect();
+        let now = (self.config.wall_clock)();
         for ((_, slot), report) in groups.shards().zip(&mut replicas[1..]) {
             // The cluster's time may be behind the wall clock, so this is an upper bound.
             let time = slot
