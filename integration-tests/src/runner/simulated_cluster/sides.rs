@@ -184,11 +184,13 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Starts the survivors, none of which may exit. A removal that was under way is the only good reason.
+    /// Lets none of these hosts exit. A removal that was under way is the only good reason.
+    fn protect_side(&self, hosts: &[usize], role: &'static str) {
+        self.protect(hosts, self.operator.removal_at.is_none().then_some(role));
+    }
+
     fn start_survivors(&mut self, survivors: &[usize]) {
-        if self.operator.removal_at.is_none() {
-            self.protect(survivors, Some("a survivor"));
-        }
+        self.protect_side(survivors, "a survivor");
         for host in survivors {
             self.hosts.start(*host);
         }
@@ -201,7 +203,7 @@ impl Simulation<'_> {
         theirs: &[usize],
         first_mark: usize,
     ) -> Result<(), String> {
-        self.protect(theirs, Some("a sibling"));
+        self.protect_side(theirs, "a sibling");
         self.advance()?;
         self.run_until(
             self.now() + WHOLE_WITHIN,
