@@ -201,7 +201,8 @@ _container-faults SECONDS SEED *FLAGS:
 # Load the image in containers with a memory limit: no server may be killed (needs Docker, and 7 GiB of memory)
 [group('simulations and searches')]
 memory-test SEEDS="8" FIRST_SEED="0" *FLAGS: image
-    python3 -B integration-tests/memory --seeds "$1" --first-seed "$2" "${@:3}"
+    {{ build_as_for_tests }} --bin trandb-load
+    python3 -B integration-tests/memory --generator {{ target_dir }}/debug/trandb-load --seeds "$1" --first-seed "$2" "${@:3}"
 
 # Builds the image `trandb:COMMIT`, unless it exists
 _release-image COMMIT: (_release-server COMMIT)

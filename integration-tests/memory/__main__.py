@@ -18,6 +18,7 @@ from trial import Trial
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python3 -B integration-tests/memory", description=__doc__)
     parser.add_argument("--image", default="trandb:test", metavar="TAG")
+    parser.add_argument("--generator", default="target/debug/trandb-load", metavar="PATH")
     parser.add_argument("--seeds", type=int, default=1, metavar="N", help="the number of consecutive seeds")
     parser.add_argument("--first-seed", type=int, default=0, metavar="S")
     parser.add_argument("--verbose", action="store_true", help="count the responses of each phase")
@@ -27,7 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     group.add_argument("--shards", type=int)
     group.add_argument("--disk", action=argparse.BooleanOptionalAction, help="use a data directory")
     known = ", ".join(scenario.PHASES)
-    group.add_argument("--phases", type=lambda text: text.split(","), metavar="A,B", help=f"run at once; of {known}")
+    group.add_argument("--phases", type=lambda text: text.split(","), metavar="A,B", help=f"of each round; from {known}")
     arguments = parser.parse_args()
     for name in arguments.phases or []:
         if name not in scenario.PHASES:
@@ -52,6 +53,9 @@ def summarize(trial: Trial) -> str:
 
 def explain_failure(trial: Trial) -> None:
     print(f"  running: {', '.join(trial.running_at_end)}")
+    for name in trial.running_at_end:
+        if name in trial.loads:
+            print(f"  {name}: {trial.loads[name]}")
     for node in trial.nodes:
         metrics = (
             f"{name.removeprefix('trandb_')} " + (f"{value / 2**20:.1f}" if name.endswith("_bytes") else f"{value:.0f}")
@@ -82,6 +86,8 @@ def run_seed(image: str, plan: Plan, verbose: bool) -> bool:
             for phase, seconds in list(trial.durations.items()):
                 counts = (f"{count} {kind}" for (name, kind), count in list(trial.responses.items()) if name == phase)
                 print(f"  {phase}, {seconds:.1f} s: {', '.join(counts)}")
+                if phase in trial.loads:
+                    print(f"    {trial.loads[phase]}")
         if failure:
             print(f"  cause: {failure}")
             explain_failure(trial)
@@ -96,7 +102,7 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     failures = 0
     for seed in range(arguments.first_seed, arguments.first_seed + arguments.seeds):
-        plan = draw(seed, scenario.PHASES, overrides)
+        plan = draw(seed, scenario.PHASES, overrides, arguments.generator)
         if not run_seed(arguments.image, plan, arguments.verbose):
             failures += 1
             flags = f"--image {shlex.quote(arguments.image)} --first-seed {seed} --mebibytes {plan.mebibytes}"

@@ -1,6 +1,5 @@
-"""Phases with many connections: idle ones, clients that do not read, and slow uploads."""
+"""Phases that no call of the model expresses: idle connections, pools, clients that do not read, and slow uploads."""
 
-import json
 import math
 import select
 import time
@@ -10,7 +9,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from client import MEMORY_FULL, TIMEOUT_SECONDS, Client
 from dataset import Dataset
 from trial import Phase
-from writes import LOOSE_PREFIX
+
+LOOSE_PREFIX = "loose-"
+"""The prefix of keys that belong to no series."""
 
 
 @contextmanager
@@ -59,27 +60,12 @@ def use_pool(phase: Phase, _: Dataset) -> None:
         phase.trial.sleep(phase.remaining())
 
 
-def contend(phase: Phase, _: Dataset) -> None:
-    """All clients delete the same keys at once, so that their transactions wait for each other."""
-    keys = range(phase.random.choice((16, 1000, 1000)))
-    body = json.dumps({"writes": [{"op": "delete", "key": f"{LOOSE_PREFIX}{key}"} for key in keys]}).encode()
-    with crowd(phase, phase.random.choice((300, 900))) as clients:
-        for step in phase.steps(len(clients)):
-            clients[step].request("GET", "/keys/absent", also=["key_not_found"])
-        for _step in phase.steps(20):
-            for client in clients:
-                client.send("POST", "/transactions", body)
-            for client in clients:
-                client.receive(also=["lock_timeout", "shard_unavailable"])
-
-
 def pipeline(phase: Phase, data: Dataset) -> None:
     """Each client asks for many large responses, and reads none."""
     with crowd(phase, phase.random.choice((50, 400))) as clients:
         for step in phase.steps(len(clients)):
             client, series = clients[step], data.choose(phase)
-            key = series.key(phase.random.randrange(series.count))
-            path = f"/keys/{key}" if step % 4 else f"/values?prefix={series.prefix}"
+            path = series.path(phase.random.randrange(series.count)) if step % 4 else f"/values?prefix={series.prefix}"
             client.send("GET", path)
             if client.socket:
                 client.socket.setblocking(False)

@@ -11,11 +11,13 @@ from plan import Plan
 from series import Series, split_batches
 from trial import Phase
 
-VALUE_SIZES = (10, 100, 2000, 16_000, 100_000, 1 << 20, 4 << 20)
+VALUE_SIZES = (10, 100, 2000, 8000, 16_000, 100_000, 1 << 20, 4 << 20)
 KEY_SIZES = (16, 16, 100, 1024)
 KEY_OVERHEAD = 64
 """An estimate of the bytes that the server counts for a key beside its name and its value."""
 WRITERS = 3
+LOADED_PREFIX = "w/"
+"""Loads change the keys with this prefix. The other series keep their values, and are read back at the end."""
 
 
 class Dataset:
@@ -23,18 +25,23 @@ class Dataset:
         random = Random(f"{plan.seed} sizes")
         # Few sizes leave the heap with holes that other sizes do not fit into.
         self.value_sizes = random.sample(VALUE_SIZES, random.randint(1, 3))
+        self._series_share = random.choice((0.2, 1, 1))
         self.series: list[Series] = []
         self._numbers = itertools.count()
         self._keys_max = 400_000 * plan.scale
 
-    def add_series(self, count: int, key_size: int, value_size: int) -> Series:
-        series = Series(f"s{next(self._numbers)}-", count, key_size, value_size)
+    def add_series(self, count: int, key_size: int, value_size: int, is_kept: bool = False) -> Series:
+        number = next(self._numbers)
+        is_loaded = number % 5 != 4 and not is_kept
+        series = Series(f"{LOADED_PREFIX}a/{number}-" if is_loaded else f"s{number}-", count, key_size, value_size)
+        if is_loaded:
+            series.forget(range(count))
         self.series.append(series)
         return series
 
-    def choose(self, phase: Phase) -> Series:
-        """Draws a series, weighted by its bytes."""
-        known = list(self.series) or [self.add_series(1000, 16, 1000)]
+    def choose(self, phase: Phase, prefix: str = "") -> Series:
+        """Draws a series with the prefix, weighted by its bytes."""
+        known = [each for each in self.series if each.prefix.startswith(prefix)] or [self.add_series(1000, 16, 1000)]
         return phase.random.choices(known, [each.count * (each.key_size + each.value_size) for each in known])[0]
 
     def fill(self, phase: Phase, level: float, value_size: int | None = None) -> None:
@@ -48,8 +55,9 @@ class Dataset:
             if not value_size and sum(series.count for series in self.series) > self._keys_max:
                 size = max(size, 2000)
             key_size = 16 if value_size else phase.random.choice(KEY_SIZES)
-            count = int(min(level - share, 0.2) * limit / (key_size + size + KEY_OVERHEAD))
-            if not self._write(phase, self.add_series(max(1, min(count, 100_000)), key_size, size)):
+            count = int(min(level - share, self._series_share) * limit / (key_size + size + KEY_OVERHEAD))
+            series = self.add_series(max(1, min(count, 100_000)), key_size, size, is_kept=bool(value_size))
+            if not self._write(phase, series):
                 return
 
     def _write(self, phase: Phase, series: Series) -> bool:
@@ -92,11 +100,6 @@ class Dataset:
                     phase.trial.sleep(0.1)
                 elif not json.loads(reply.body)["deleted"]:
                     return
-
-    def delete_series(self, phase: Phase, series: Series) -> None:
-        series.forget(range(series.count))
-        self.delete_prefix(phase, series.prefix)
-        self.series = [other for other in self.series if other is not series]
 
     def shrink(self, phase: Phase, level: float) -> None:
         """Deletes keys until at most `level` of the memory limit is stored."""

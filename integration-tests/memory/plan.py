@@ -9,12 +9,11 @@ from random import Random
 MEBIBYTES = (128, 128, 512, 128, 128, 512, 128, 2048)
 NODES = (1, 3, 3)
 DISKS = (False, True, False, True, False)
-SHARDS = (1, 16, 4, 64, 2, 32, 8)
+SHARDS = (1, 16, 1, 64, 2, 8, 1)
 
 SHARDS_MAX = 64
 CLUSTER_PHASES = ("catch-up", "split")
 ROUNDS = 3
-PHASES_AT_ONCE = 3
 
 
 @dataclass(frozen=True)
@@ -26,6 +25,8 @@ class Plan:
     disk: bool
     rounds: list[list[str]]
     """The phases of one round run at the same time."""
+    generator: str
+    """The program that draws and sends the loads."""
 
     @property
     def scale(self) -> float:
@@ -48,23 +49,26 @@ class Overrides:
     phases: list[str] | None
 
 
-def draw(seed: int, phases: Collection[str], given: Overrides) -> Plan:
+def draw(seed: int, phases: Collection[str], given: Overrides, generator: str) -> Plan:
+    """Each round has one or two loads, and one other phase."""
     needs_cluster = any(name in CLUSTER_PHASES for name in given.phases or [])
     nodes = given.nodes or (3 if needs_cluster else NODES[seed % len(NODES)])
     # A single server has 16 shards by default.
     shards = given.shards or (SHARDS[seed % len(SHARDS)] if nodes > 1 else 16)
-    names = [name for name in phases if name not in CLUSTER_PHASES]
     random = Random(seed)
-    special = [name for name in CLUSTER_PHASES if nodes > 1 and random.random() < 0.6]
-    if "split" in special and 2 * shards > SHARDS_MAX:
-        special.remove("split")
-    names = special + random.sample(names, ROUNDS * PHASES_AT_ONCE - len(special))
-    random.shuffle(names)
+    disk = DISKS[seed % len(DISKS)] if given.disk is None else given.disk
+    impossible = {"load", *(CLUSTER_PHASES if nodes == 1 else ()), *(() if disk else ("snapshot",))}
+    if 2 * shards > SHARDS_MAX:
+        impossible.add("split")
+    # A snapshot and a catch-up hold the old values of a whole shard, so they come more often.
+    others = [name for name in (*phases, "snapshot", "snapshot", "catch-up") if name not in impossible]
+    rounds = [[*["load"] * random.choice((1, 2)), other] for other in random.sample(others, ROUNDS)]
     return Plan(
         seed=seed,
         mebibytes=given.mebibytes or MEBIBYTES[seed % len(MEBIBYTES)],
         nodes=nodes,
         shards=shards,
-        disk=DISKS[seed % len(DISKS)] if given.disk is None else given.disk,
-        rounds=[given.phases] if given.phases else [names[first::ROUNDS] for first in range(ROUNDS)],
+        disk=disk,
+        rounds=[given.phases] * ROUNDS if given.phases else rounds,
+        generator=generator,
     )

@@ -5,40 +5,26 @@ from collections.abc import Callable
 from functools import partial
 
 import crowds
+import loads
 import operations
-import reads
-import writes
 from client import Client, Reply
-from dataset import Dataset
+from dataset import LOADED_PREFIX, Dataset
 from monitor import await_ready, measure_fullness, probe, watch_liveness, watch_memory
 from series import make_value
 from trial import Failure, Phase, Trial
 
 PHASES: dict[str, Callable[[Phase, Dataset], None]] = {
-    "fill": writes.fill,
-    "overwrite": writes.overwrite,
-    "resize": writes.resize,
-    "thin": writes.thin,
-    "prefixes": writes.delete_prefixes,
-    "ids": writes.write_with_ids,
-    "append": writes.append,
-    "large-transactions": writes.large_transactions,
-    "small-operations": writes.small_operations,
-    "ranges": reads.read_ranges,
-    "read-and-write": writes.read_and_write,
-    "many-keys": reads.read_many_keys,
-    "snapshots": reads.hold_snapshots,
-    "watches": reads.watch,
+    "load": loads.load,
     "idle": crowds.idle,
     "pool": crowds.use_pool,
-    "contention": crowds.contend,
     "pipelines": crowds.pipeline,
     "uploads": crowds.upload_slowly,
     "backup": operations.back_up,
+    "snapshot": operations.cause_snapshots,
     "catch-up": operations.catch_up,
     "split": operations.split,
 }
-PHASE_SECONDS = 3.5
+PHASE_SECONDS = 5
 PREPARATION_SECONDS = 120
 LEVELS = (0.6, 0.85, 0.9, 0.95, 0.95, 1.2)
 """The stored share of the memory limit when a round begins. A share above 1 means: until the server refuses."""
@@ -54,8 +40,8 @@ def run(trial: Trial) -> None:
     def begin(name: str, seconds: float = PREPARATION_SECONDS) -> Phase:
         return Phase(trial, name, seconds * plan.scale)
 
-    def run_phase(name: str) -> None:
-        with begin(name, PHASE_SECONDS) as phase:
+    def run_phase(name: str, label: str) -> None:
+        with begin(f"{name}-{label}", PHASE_SECONDS) as phase:
             PHASES[name](phase, data)
 
     with begin("start"):
@@ -69,7 +55,7 @@ def run(trial: Trial) -> None:
             level = phase.random.choice(LEVELS)
             data.shrink(phase, level + 0.02)
             data.fill(phase, level)
-        trial.run_together(*(partial(run_phase, name) for name in names))
+        trial.run_together(*(partial(run_phase, name, f"{number}.{at}") for at, name in enumerate(names, 1)))
     with begin("full") as phase:
         data.fill(phase, 1.2)
         check_service(phase, data)
@@ -97,7 +83,7 @@ def check_service(phase: Phase, data: Dataset) -> None:
         await_ready(phase.trial, node)
         series = data.choose(phase)
         series.forget(range(1))
-        for method, path in ("GET", "/keys?limit=1"), ("GET", "/keys/absent"), ("DELETE", f"/keys/{series.key(0)}"):
+        for method, path in ("GET", "/keys?limit=1"), ("GET", "/keys/absent"), ("DELETE", series.path(0)):
             with Client(phase, node) as client:
                 insist(phase, client, method, path)
         for path in "/metrics", "/cluster":
@@ -111,7 +97,8 @@ def check_refill(phase: Phase, data: Dataset) -> None:
     step, deleted = phase.random.choice(((2, 1), (3, 2), (8, 7)))
     # The smallest values would take too long in a large container.
     size = phase.random.choice([size for size in REFILL_SIZES if size >= trial.plan.mebibytes / 4])
-    data.delete_prefix(phase, writes.LOOSE_PREFIX)
+    data.delete_prefix(phase, crowds.LOOSE_PREFIX)
+    data.delete_prefix(phase, f"{LOADED_PREFIX}m/")
     for series in data.series:
         data.thin(phase, series, step, deleted)
     data.shrink(phase, 0.6)
@@ -132,11 +119,11 @@ def check_refill(phase: Phase, data: Dataset) -> None:
 
 def check_sample(phase: Phase, data: Dataset) -> None:
     """Acknowledged values read back, and acknowledged deletions hold."""
-    sample = [(series.key(number), value) for series in data.series for number, value in series.expected.items()]
+    sample = [(series.path(number), value) for series in data.series for number, value in series.expected.items()]
     if not any(value for _, value in sample):
         raise Failure("no acknowledged value is left to read back")
     with Client(phase) as client:
-        for key, value in phase.random.sample(sample, min(len(sample), 200)):
-            reply = insist(phase, client, "GET", f"/keys/{key}")
+        for path, value in phase.random.sample(sample, min(len(sample), 200)):
+            reply = insist(phase, client, "GET", path)
             if (reply.body if reply.ok else None) != (make_value(*value) if value else None):
-                raise Failure(f"{key[:20]} should be {value}, but has {len(reply.body)} bytes: {reply.body[:40]!r}")
+                raise Failure(f"{path[:30]} should be {value}, but has {len(reply.body)} bytes: {reply.body[:40]!r}")

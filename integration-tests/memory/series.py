@@ -4,6 +4,7 @@ import threading
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from urllib.parse import quote
 
 from client import MEMORY_FULL, Client, Reply
 
@@ -35,16 +36,18 @@ class Series:
     def key(self, number: int) -> str:
         return f"{self.prefix}{number:08}{self._padding}"
 
-    def put(self, client: Client, numbers: range, size: int, with_id: bool = False) -> Reply:
+    def path(self, number: int) -> str:
+        return f"/keys/{quote(self.key(number), safe='')}"
+
+    def put(self, client: Client, numbers: range, size: int) -> Reply:
         tag = uuid.uuid4().hex[:10].encode()
         value = make_value(tag, size)
         with self._writing(numbers) as sampled:
-            if len(numbers) == 1 and not with_id:
-                reply = client.request("PUT", f"/keys/{self.key(numbers[0])}", value, also=[MEMORY_FULL])
+            if len(numbers) == 1:
+                reply = client.request("PUT", self.path(numbers[0]), value, also=[MEMORY_FULL])
             else:
                 writes = [b'{"op":"put","key":"%b","text":"%b"}' % (self.key(n).encode(), value) for n in numbers]
-                id = f'"id":"{uuid.uuid4()}",'.encode() if with_id else b""
-                body = b'{%b"writes":[%b]}' % (id, b",".join(writes))
+                body = b'{"writes":[%b]}' % b",".join(writes)
                 reply = client.request("POST", "/transactions", body, also=[MEMORY_FULL])
             self._record(sampled, reply, (tag, size))
         return reply

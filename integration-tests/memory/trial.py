@@ -26,6 +26,8 @@ class Trial:
         self.running_at_end: list[str] = []
         self.responses: Counter[tuple[str, str]] = Counter()
         """The number of responses by phase and kind. The kind of a success is `ok`."""
+        self.loads: dict[str, str] = {}
+        """The description of each load, by the name of its phase."""
         self.durations: dict[str, float] = {}
         self.crowded_until = 0.0
         """Until this time, a new connection may be beyond the server's limit."""
@@ -34,9 +36,9 @@ class Trial:
         self.refilled: float | None = None
         self._lock = threading.Lock()
 
-    def count(self, phase: str, kind: str) -> None:
+    def count(self, phase: str, kind: str, number: int = 1) -> None:
         with self._lock:
-            self.responses[phase, kind] += 1
+            self.responses[phase, kind] += number
 
     def end(self, failure: str | None = None) -> None:
         """Ends the trial. Only the first call counts."""

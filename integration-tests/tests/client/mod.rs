@@ -7,6 +7,7 @@ mod copies;
 mod elections;
 mod expiry;
 mod failover;
+mod full_database;
 mod model;
 mod network;
 mod outages;

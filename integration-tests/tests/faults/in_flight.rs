@@ -1,5 +1,7 @@
 //! The limit for bytes in flight, and their release.
 
+use std::io::ErrorKind;
+
 use futures_util::StreamExt as _;
 use http_body_util::BodyExt as _;
 use tokio::task::JoinSet;
@@ -72,12 +74,9 @@ async fn stalled_reader_is_disconnected() {
         .await
         .assert_status(200);
     server.wait_until_idle().await;
-    let mut answers = 0;
-    while let Ok(Some(response)) = lazy.try_read_response(false).await {
-        response.assert_status(200);
-        answers += 1;
-    }
-    assert!(answers < 8, "the connection was never closed");
+    // The kernel would keep the unsent bytes of a connection that ends in order.
+    let end = lazy.try_read_response(false).await.map(drop);
+    assert_eq!(end.map_err(|it| it.kind()), Err(ErrorKind::ConnectionReset));
 }
 
 #[tokio::test]

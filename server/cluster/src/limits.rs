@@ -1,6 +1,6 @@
 //! Limits of a cluster: sizes of queues, messages and logs, and timeouts.
 //!
-//! They are the same on all nodes and cannot be configured. Operators choose what
+//! They cannot be configured, but a small memory ceiling lowers the sizes of queues and logs. Operators choose what
 //! [`Config`](crate::node::Config) and [`Settings`](crate::group::Settings) contain. The limits
 //! promised to clients are in [`trandb_common::limits`], and those that simulations lower in [`Limits`].
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 use trandb_common::limits::{
     PEER_BODY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX,
 };
+use trandb_database::ceiling::{Ceiling, Share};
 use trandb_engine::{Limit, Limits};
 
 // Cluster.
@@ -39,8 +40,10 @@ pub const NODE_TEXT_BYTES_MAX: usize = 256;
 pub const CALLS_MAX: usize = 4096;
 
 /// Maximum size of the requests queued for one node, and of the bodies held for one connection, in
-/// bytes. It fits at least three of the largest bodies.
-pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// bytes: a share of the `ceiling`, and the largest body.
+pub fn queue_bytes_max(ceiling: &Ceiling) -> usize {
+    usize::try_from(ceiling.share(Share::PEER_QUEUE)).unwrap_or_default() + PEER_BODY_BYTES_MAX
+}
 
 /// Maximum length of a frame without its length field, in bytes. A heartbeat may have to wait for
 /// one frame.
@@ -90,7 +93,6 @@ pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// leaders, as after a crash.
 pub const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-const _: () = assert!(QUEUE_BYTES_MAX >= 3 * PEER_BODY_BYTES_MAX);
 const _: () = assert!(PING_INTERVAL.as_millis() * 4 < PING_TIMEOUT.as_millis());
 const _: () = assert!(RECONNECT_DELAY_MIN.as_millis() < RECONNECT_DELAY_MAX.as_millis());
 const _: () = assert!(
@@ -129,9 +131,6 @@ const _: () = assert!(
 /// Maximum size of a command, in bytes. The rest of a message needs much less than the difference.
 pub const COMMAND_BYTES_MAX: usize = PEER_BODY_BYTES_MAX - 64 * 1024;
 
-/// Maximum size of a group's commands that are proposed and unanswered, in bytes.
-pub const PENDING_PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
-
 /// Time for another replica to append entries. The default of openraft, one heartbeat, is too short
 /// to send megabytes over a slow link. openraft does not enforce it for custom append streams.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -149,8 +148,6 @@ pub const SOCKET_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Timeout of a request for a vote, which the voter syncs to its disk.
 pub const VOTE_TIMEOUT: Duration = Duration::from_millis(500);
-
-const _: () = assert!(COMMAND_BYTES_MAX <= PENDING_PROPOSAL_BYTES_MAX);
 
 // Snapshots. A node sends one at a time, and receives one at a time.
 

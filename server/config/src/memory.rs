@@ -97,6 +97,15 @@ impl Config {
         self.ceiling_for(system::total_memory().unwrap_or(u64::MAX / 2))
     }
 
+    /// Names the origin of the memory ceiling: the `flag`, the limit of a `cgroup`, or the memory of the `machine`.
+    pub fn ceiling_source(&self) -> &'static str {
+        match (self.memory_ceiling, trandb_heap::group_limit()) {
+            (Some(flag), _) if flag.0 == self.ceiling().bytes() => "flag",
+            (_, Some(limit)) if system::total_memory().is_ok_and(|it| it == limit) => "cgroup",
+            _ => "machine",
+        }
+    }
+
     /// Lowers `--connections-max` to the number that the memory affords.
     pub(crate) fn fit_connections_to_memory(&mut self) {
         let affordable = self.ceiling().total() / MEMORY_PER_CONNECTION.0;
@@ -112,8 +121,13 @@ impl Config {
         }
     }
 
-    /// Returns a warning if the stored data cannot reach its limit below the ceiling.
+    /// Returns a warning if the stored data cannot reach its limit below the ceiling, or the ceiling has no effect.
     pub fn memory_warning(&self, limits: ByteLimits, ceiling: &Ceiling) -> Option<String> {
+        if !trandb_heap::can_measure() {
+            let warning = "the system does not report the memory of this process, so the memory ceiling has no \
+                           effect: leave room above --memory-limit";
+            return Some(warning.to_owned());
+        }
         let replicas = if self.cluster.is_empty() {
             0
         } else {

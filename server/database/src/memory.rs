@@ -3,7 +3,7 @@
 //! | budget | size | beyond it |
 //! |---|---|---|
 //! | stored data | the memory limit | writes that grow are refused |
-//! | outcomes with a client's id | an eighth of the limit, within it | further such transactions are refused |
+//! | outcomes with a client's id | an eighth of the limit, within it, and a reserve | further such transactions are refused |
 //! | aborts by id | as much, and a reserve for each shard | further aborts are refused |
 //! | records of other transactions | the free memory, and a reserve | further such transactions are refused |
 //! | records of finalized attempts | as much | refusals come before any attempt, and leave no record |
@@ -26,10 +26,10 @@ use std::{
 };
 
 use trandb_common::limits::{OUTCOME_RESERVE_BYTES, TRANSACTION_BYTES_MAX};
-use trandb_engine::{MemoryUse, NodeRoom, RetainedRoom, Shard, ShortLivedRoom};
+use trandb_engine::{Command, MemoryUse, NodeRoom, RetainedRoom, Shard, ShortLivedRoom};
 
 use crate::{
-    ceiling::{Ceiling, Pressure},
+    ceiling::{Ceiling, Measure, Pressure, Share},
     sync::AtomicU64,
 };
 
@@ -49,8 +49,9 @@ const ABORT_RESERVE_BYTES_MAX: u64 = 16 * MIB;
 /// The old values of one shard, in bytes. The end of a snapshot frees them in one command.
 const SHARD_OLD_VALUE_BYTES_MAX: u64 = 128 * MIB;
 
-/// The least memory for open snapshots, in bytes. The greatest number of them fits with 16 shards.
-const VIEW_BYTES_MIN: u64 = 40 * MIB;
+/// The memory beyond the limit that only locks may take, in bytes. So the job that empties a full database can take
+/// its lock.
+const LOCK_RESERVE_BYTES: u64 = 256 * 1024;
 
 /// The fraction of the memory limit for change logs. Large changes may take as much again, beside one transaction.
 const CHANGE_LOG_DIVISOR: u64 = 32;
@@ -91,6 +92,8 @@ pub struct MemoryReport {
     pub shortfall: u64,
     /// How near the process is to its ceiling.
     pub pressure: Pressure,
+    /// The pool for open snapshots.
+    pub views_max: u64,
 }
 
 impl MemoryReport {
@@ -106,7 +109,7 @@ impl MemoryReport {
 
     /// Whether the ceiling forbids further records, whatever their budgets.
     fn is_overfull(&self) -> bool {
-        self.pressure >= Pressure::Overfull
+        self.pressure.calls_for(Measure::REFUSE_RECORDS)
     }
 
     /// The pool for outcomes.
@@ -119,9 +122,19 @@ impl MemoryReport {
         self.limit / OLD_VALUE_DIVISOR
     }
 
+    /// The same, with the reserve for deletes and locks if a transaction `may_use_reserve`.
+    fn outcome_pool(&self, may_use_reserve: bool) -> u64 {
+        self.outcomes_max() + u64::from(may_use_reserve) * self.short_lived_reserve()
+    }
+
     /// Whether the shards that have their share refuse further outcomes.
     pub fn has_full_outcomes(&self) -> bool {
-        self.is_overfull() || (self.used.outcomes > 0 && self.used.outcomes >= self.outcomes_max())
+        self.refuses_outcomes(false)
+    }
+
+    /// The same for a transaction that `may_use_reserve`, or not.
+    pub(crate) fn refuses_outcomes(&self, may_use_reserve: bool) -> bool {
+        self.is_overfull() || self.used.outcomes >= self.outcome_pool(may_use_reserve).max(1)
     }
 
     /// Whether transactions are being refused, and the records of finalized attempts have used up their reserve.
@@ -134,14 +147,9 @@ impl MemoryReport {
         (self.limit / SHORT_LIVED_DIVISOR).max(OUTCOME_RESERVE_BYTES)
     }
 
-    /// The pool for open snapshots.
-    pub fn views_max(&self) -> u64 {
-        self.old_values_max().max(VIEW_BYTES_MIN)
-    }
-
     /// Whether another snapshot fits.
     pub fn has_room_for_a_snapshot(&self) -> bool {
-        self.used.views < self.views_max() && !self.is_overfull()
+        self.used.views < self.views_max && !self.is_overfull()
     }
 
     /// Whether the aborts by id stay below their budget with `bytes` more, in a database of `shards`.
@@ -151,8 +159,8 @@ impl MemoryReport {
         self.used.aborts + bytes < self.outcomes_max() + reserve && !self.is_overfull()
     }
 
-    /// The room of a shard that has `own` bytes of outcomes, in a database of `shards`.
-    pub fn outcome_room(&self, own: u64, shards: NonZeroU16) -> NodeRoom {
+    /// The room for `command` at a shard that has `own` bytes of outcomes, in a database of `shards`.
+    pub fn outcome_room(&self, command: &Command, own: u64, shards: NonZeroU16) -> NodeRoom {
         let is_full = self.is_full();
         // Outcomes may exceed a full limit, so that deletes go on. The shares would double that excess.
         let fits = |pool: u64| {
@@ -163,7 +171,7 @@ impl MemoryReport {
             RetainedRoom::Nothing
         } else if fits(pool / 2) {
             RetainedRoom::Results
-        } else if fits(pool) {
+        } else if fits(self.outcome_pool(may_use_reserve(command))) {
             RetainedRoom::Outcomes
         } else {
             RetainedRoom::Nothing
@@ -281,6 +289,7 @@ impl MemoryBudget {
                 .limit
                 .saturating_sub(used.stored + catch_up + self.ceiling.headroom()),
             pressure: self.ceiling.pressure(),
+            views_max: (self.limit / OLD_VALUE_DIVISOR).max(self.ceiling.share(Share::SNAPSHOTS)),
         }
     }
 
@@ -290,18 +299,23 @@ impl MemoryBudget {
         self.used() + change_logs.min(Shard::SNAPSHOT_CHANGE_BYTES_MAX)
     }
 
-    /// Returns whether `growth` more bytes fit below the limit and the ceiling.
+    /// The bytes by which `command` may exceed the memory limit. Records exceed that limit too, and must not take the
+    /// reserve of locks.
+    pub fn excess_for(&self, command: &Command) -> u64 {
+        if !Shard::takes_lock(command) {
+            return 0;
+        }
+        let used = self.report().used;
+        LOCK_RESERVE_BYTES + used.outcomes + used.aborts + used.short_lived + used.finalized
+    }
+
+    /// Returns whether `growth` more bytes fit below the limit with its `excess`, and below the ceiling.
     ///
     /// The check and [`record`](Self::record) are separate steps. Concurrent commands in different
     /// shards may together exceed the limit, by at most one value each.
-    pub fn has_room(&self, growth: u64) -> bool {
-        self.used().saturating_add(growth) <= self.limit && growth <= self.ceiling.headroom()
-    }
-
-    /// Returns the room for the records of the next command of `shard`, which is one of `shards`.
-    pub fn outcome_room(&self, shard: &Shard, shards: NonZeroU16) -> NodeRoom {
-        self.report()
-            .outcome_room(shard.memory_use().outcomes, shards)
+    pub fn has_room(&self, growth: u64, excess: u64) -> bool {
+        self.used().saturating_add(growth) <= self.limit.saturating_add(excess)
+            && growth <= self.ceiling.headroom()
     }
 
     /// Runs `change` on `shard`, which is one of `shards`, within its room for old values and changes. Counts the memory that this
@@ -317,24 +331,35 @@ impl MemoryBudget {
             shard.limit_old_values(self.report().old_value_room(before.old_values, shards));
         }
         let changed = change(shard);
-        let (pressure, shards) = (self.ceiling.pressure(), u64::from(shards.get()));
+        let shards = u64::from(shards.get());
         // The shard's own budget follows the memory limit of the cluster's founder, which may be greater.
         if before.change_log > 0 {
             let all = (self.limit / CHANGE_LOG_DIVISOR).max(Shard::SNAPSHOT_CHANGE_BYTES_MAX);
             shard.limit_change_log(all / shards);
         }
-        // Deletes are never refused, and their old values may take more than the entries did.
-        if self.used()
-            > self
-                .limit
-                .saturating_add(self.limit / 4 + BACKUP_RESERVE_BYTES)
-            || (pressure >= Pressure::Refusing
-                && shard.snapshot_bytes() > self.ceiling.step() / shards)
-        {
-            shard.drop_values_of_backup();
+        if shard.snapshot_bytes() > 0 {
+            self.cancel_snapshots_if_short(shard, shards);
         }
         self.record(before, shard.memory_use());
         changed
+    }
+
+    /// Cancels the backup of `shard` or its snapshot, if their old values take too much memory. No booking covers
+    /// these: deletes are never refused, and a follower refuses nothing.
+    fn cancel_snapshots_if_short(&self, shard: &mut Shard, shards: u64) {
+        let (pressure, step) = (self.ceiling.pressure(), self.ceiling.step());
+        let beyond_limit = self.used().saturating_sub(self.limit);
+        if beyond_limit > self.limit / 4 + BACKUP_RESERVE_BYTES
+            || (pressure.calls_for(Measure::CANCEL_BACKUPS)
+                && shard.snapshot_bytes() > step / shards)
+        {
+            shard.drop_values_of_backup();
+        }
+        if pressure.calls_for(Measure::CANCEL_SHARD_SNAPSHOTS)
+            && shard.snapshot_bytes() > pressure.shrink(step)
+        {
+            shard.end_snapshot();
+        }
     }
 
     /// Updates the counts after the memory of a shard has changed. A shard that comes or goes has the default.
@@ -390,17 +415,30 @@ impl Drop for CatchUpCharge {
     }
 }
 
+/// Whether `command` may store its outcome in the reserve for deletes and locks.
+fn may_use_reserve(command: &Command) -> bool {
+    matches!(command.unstamped(), Command::Commit(_) | Command::Batch(_))
+        && (!Shard::writes_values(command) || Shard::takes_lock(command))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const SHARDS: NonZeroU16 = NonZeroU16::new(16).expect("not zero");
 
+    /// A command that may not use the reserve for deletes and locks.
+    const ORDINARY: Command = Command::Expire {
+        keys: Vec::new(),
+        now: trandb_engine::LogTime(0),
+    };
+
     /// A node with a pool of 32 MiB for outcomes, and one of 16 MiB for old values.
     fn node(used: MemoryUse) -> MemoryReport {
         MemoryReport {
             used,
             limit: 256 * MIB,
+            views_max: 40 * MIB,
             ..MemoryReport::default()
         }
     }
@@ -421,7 +459,7 @@ mod tests {
         };
         memory.record(MemoryUse::default(), used(6));
         assert_eq!(
-            [40, 41, u64::MAX].map(|growth| memory.has_room(growth)),
+            [40, 41, u64::MAX].map(|growth| memory.has_room(growth, 0)),
             [true, false, false]
         );
         memory.record(used(6), used(1));
@@ -459,7 +497,7 @@ mod tests {
                 ..MemoryUse::default()
             });
             assert_eq!(
-                node.outcome_room(own, SHARDS).retained,
+                node.outcome_room(&ORDINARY, own, SHARDS).retained,
                 expected,
                 "{outcomes}, {own}"
             );
@@ -483,7 +521,7 @@ mod tests {
                 ..MemoryUse::default()
             };
             assert_eq!(
-                node(used).outcome_room(0, SHARDS).short_lived,
+                node(used).outcome_room(&ORDINARY, 0, SHARDS).short_lived,
                 fits,
                 "{used:?}"
             );
@@ -498,7 +536,7 @@ mod tests {
                 views: 40 * MIB - 1 + excess,
                 ..MemoryUse::default()
             });
-            let room = node.outcome_room(0, SHARDS);
+            let room = node.outcome_room(&ORDINARY, 0, SHARDS);
             assert_eq!((room.aborts, node.has_room_for_a_snapshot()), (fits, fits));
             assert_eq!(room.retained, RetainedRoom::Results);
         }

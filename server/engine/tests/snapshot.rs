@@ -1,11 +1,13 @@
 //! Snapshots of a shard: they are complete, equal for equal shards, and refuse any other data.
 
+use std::time::Duration;
+
 use proptest::prelude::*;
-use trandb_common::{Key, TransactionId, Value};
+use trandb_common::{Key, TransactionId, Ttl, Value};
 use trandb_engine::{
     AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, Forget,
     InvalidSnapshot, LogTime, Mutation, PartVersions, Prepare, Refusal, Reply, Resolve,
-    ResolveScope, Shard, ShardId, SnapshotRestorer, TransactionOps,
+    ResolveScope, Shard, ShardId, SnapshotRestorer, TimedWrite, TransactionOps,
 };
 
 const EPOCH: u64 = 3;
@@ -462,5 +464,45 @@ proptest! {
         if let Ok(Some(shard)) = restore(&[bytes]) {
             prop_assert_eq!(restored(&shard), shard);
         }
+    }
+}
+
+fn retime(name: &str, seconds: Option<u64>) -> Command {
+    let ttl = seconds.map(|seconds| Ttl::rounded_up(Duration::from_secs(seconds)));
+    Command::Write(Box::new(TimedWrite {
+        mutation: Mutation::SetTtl {
+            key: key(name),
+            ttl,
+        },
+        condition: Condition::default(),
+        now: NOW,
+    }))
+}
+
+#[test]
+fn new_time_to_live_keeps_no_copy_of_the_value() {
+    let delete = Command::Delete {
+        key: key("a"),
+        condition: Condition::default(),
+    };
+    let changes = [
+        retime("a", Some(5)),
+        retime("a", None),
+        put("a", "new"),
+        delete,
+    ];
+    for order in 0..changes.len().pow(3) {
+        let mut shard = Shard::new(EPOCH);
+        let _ = shard.apply(&put("a", &"v".repeat(10_000)));
+        let _ = shard.apply(&retime("a", Some(9)));
+        let (before, mut snapshot) = (whole(&shard), shard.begin_snapshot());
+        let mut has_lost_value = false;
+        for number in [order % 4, order / 4 % 4, order / 16] {
+            let _ = shard.apply(&changes[number]);
+            has_lost_value |= number >= 2;
+            assert_eq!(shard.snapshot_bytes() > 10_000, has_lost_value, "{order}");
+        }
+        assert_eq!(shard.next_chunk(&mut snapshot, usize::MAX), Some(before));
+        assert_eq!(shard.snapshot_bytes(), 0, "{order}");
     }
 }

@@ -20,6 +20,12 @@ pub fn group_limit() -> Option<u64> {
         .min()
 }
 
+/// Whether the system reports the memory that this process uses.
+#[must_use]
+pub fn can_measure() -> bool {
+    monitor::resident_bytes().is_some() || group_limit().is_some()
+}
+
 /// Starts a thread that passes the memory in use to `record`, and trims the heap. The thread measures more often near
 /// the ceiling.
 ///

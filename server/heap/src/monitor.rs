@@ -118,10 +118,10 @@ impl Monitor {
     }
 }
 
-/// The resident memory without the program's own file.
-fn resident_bytes() -> Option<u64> {
+/// The resident memory without the program's own file. The sandbox gVisor reports only the sum with that file.
+pub(crate) fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let (_, rest) = status.split_once("RssAnon:")?;
+    let (_, rest) = (status.split_once("RssAnon:")).or_else(|| status.split_once("VmRSS:"))?;
     let kibibytes: u64 = rest.split_whitespace().next()?.parse().ok()?;
     Some(kibibytes << 10)
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use trandb_database::ceiling::Counted;
 
-use crate::in_flight::{InFlightBytes, Permit};
+use crate::in_flight::InFlightBytes;
 
 /// Larger chunks count as in flight. Smaller ones are bounded by the number of connections.
 const UNCOUNTED_BYTES_MAX: usize = 32 * 1024;
@@ -28,24 +29,11 @@ impl Chunk {
             return Some(Self::Whole(text.into()));
         }
         if has_room || in_flight.has_room_for_streams() {
-            return Some(Self::Whole(Bytes::from_owner(CountedText {
-                _permit: in_flight.force_acquire(text.len() as u64),
-                text,
-            })));
+            let permit = in_flight.force_acquire(text.len() as u64);
+            return Some(Self::Whole(Bytes::from_owner(Counted(text, permit))));
         }
         let mut windows = text[..UNCOUNTED_BYTES_MAX].windows(EVENT_END.len());
         let end = windows.rposition(|window| window == EVENT_END)? + EVENT_END.len();
         Some(Self::Last(Bytes::copy_from_slice(&text[..end])))
-    }
-}
-
-struct CountedText {
-    _permit: Permit,
-    text: Vec<u8>,
-}
-
-impl AsRef<[u8]> for CountedText {
-    fn as_ref(&self) -> &[u8] {
-        &self.text
     }
 }

@@ -12,7 +12,7 @@ use std::{borrow::Cow, num::NonZeroU16, sync::Arc, time::Duration};
 
 use trandb_common::Key;
 use trandb_database::{
-    ceiling::Ceiling,
+    ceiling::{Ceiling, Share},
     clock::Clock,
     memory::{MemoryBudget, MemoryReport},
     shards::{ShardError, ShardStats, Shards, outcome_bytes},
@@ -75,6 +75,8 @@ impl LocalShards {
         for shard in &shards {
             memory.record(MemoryUse::default(), shard.memory_use());
         }
+        log.journal()
+            .limit_backlog(memory.ceiling().share(Share::DISK_BACKLOG));
         let clock = Clock::unset();
         clock.advance_to(
             shards
@@ -202,9 +204,9 @@ impl LocalShards {
     ) -> Result<Reply, ShardError> {
         let _span = trandb_trace::open(Stage::Shard(id.0));
         // The exact growth requires lookups, so it is only computed near the limit.
-        let fits = self.memory.has_room(Shard::growth_max(command)) || {
+        let fits = self.memory.has_room(Shard::growth_max(command), 0) || {
             let growth = shard.growth(command);
-            growth == 0 || self.memory.has_room(growth)
+            growth == 0 || (self.memory).has_room(growth, self.memory.excess_for(command))
         };
         if !fits {
             let (limit, used) = (self.memory.effective_limit(), self.memory.used());
@@ -213,9 +215,12 @@ impl LocalShards {
         let log_end = shard.change_log_end();
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));
-        let room = command
-            .needs_account()
-            .then(|| self.memory.outcome_room(shard, self.count()));
+        let room = command.needs_account().then(|| {
+            let own = shard.memory_use().outcomes;
+            self.memory
+                .report()
+                .outcome_room(command, own, self.count())
+        });
         let reply = self
             .memory
             .track(shard, self.count(), |shard| match &self.log {

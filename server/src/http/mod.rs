@@ -145,7 +145,7 @@ impl<S: Shards> App<S> {
         let phase = AtomicU8::new(Phase::Serving as u8);
         let inner = Arc::new(Inner {
             database,
-            reports: Reports::default(),
+            reports: Reports::under(in_flight.ceiling()),
             in_flight,
             metrics: Arc::default(),
             activity: ActivityRecorder::default(),

@@ -17,7 +17,7 @@ use http::{
 use trandb_common::{ErrorCode, limits::FULL_WATCHES_MAX};
 use trandb_database::{
     PresentKeys, Shards,
-    ceiling::Pressure,
+    ceiling::Measure,
     clock::wall_clock,
     watch::{FullWatcher, Selection, WatchError, Watcher, parse_cursor},
 };
@@ -159,8 +159,8 @@ fn check_capacity<S: Shards>(inner: &Inner<S>) -> Result<(), Rejection> {
     let count = inner.database.watches().count();
     let pressure = inner.in_flight.ceiling().pressure();
     // A watch would keep one of the few connections that an overfull server serves.
-    if pressure >= Pressure::Overfull || pressure == Pressure::Refusing && count >= FEW_CONNECTIONS
-    {
+    let is_crowded = pressure.calls_for(Measure::THIN_CONNECTIONS) && count >= FEW_CONNECTIONS;
+    if is_crowded || pressure.calls_for(Measure::STOP_STREAMS) {
         return Err(Rejection::new(
             ErrorCode::Overloaded,
             "The server is too near its memory ceiling for more watchers. Try another node, or give it more memory.",

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use trandb_config::{ByteLimits, Command, CommandLine, Config, ListenSource, unknown_variables};
 use trandb_database::{
     Database,
-    ceiling::{Ceiling, Pressure},
+    ceiling::{Ceiling, Measure},
     clock::{new_epoch, wall_clock},
     shards::outcome_bytes,
     task,
@@ -151,7 +151,7 @@ fn monitor_memory(config: &Config, limits: ByteLimits) -> anyhow::Result<Arc<Cei
     }
     let marks = trandb_heap::Marks {
         data_limit: limits.memory_limit,
-        shortage: ceiling.threshold(Pressure::Shedding),
+        shortage: ceiling.threshold(Measure::TRIM_HEAP.0),
         ceiling: ceiling.bytes(),
         total: ceiling.total(),
     };

@@ -37,15 +37,12 @@ pub(super) async fn serve_database(
     shutdown: LocalBoxFuture<'_, ()>,
     fatal: LocalBoxFuture<'_, anyhow::Error>,
 ) -> anyhow::Result<End> {
-    let api_limits = Limits::new(
-        limits.memory_limit,
-        limits.in_flight_limit,
-        config.connections_max as usize,
-    );
+    let connections = config.connections_max as usize;
     let shards = database.shards().count();
     let memory_ceiling = database.shards().ceiling().bytes();
+    let memory_ceiling_from = config.ceiling_source();
     let settings = Settings {
-        limits: api_limits,
+        limits: Limits::new(limits.memory_limit, limits.in_flight_limit, connections),
         body_timeout: config.body_timeout,
     };
     let app = App::with_layers(database, settings, layers.clone());
@@ -74,6 +71,7 @@ pub(super) async fn serve_database(
             shards,
             memory_limit = limits.memory_limit,
             memory_ceiling,
+            memory_ceiling_from,
             in_flight_limit = limits.in_flight_limit,
             version = env!("CARGO_PKG_VERSION"),
             commit = env!("PROGRAM_COMMIT"),

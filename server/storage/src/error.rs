@@ -202,6 +202,9 @@ pub enum SnapshotError {
     /// The journal failed, and with it the process.
     #[error(transparent)]
     Journal(#[from] JournalFailed),
+    /// The owner of the data has given the snapshot up.
+    #[error("the snapshot was cancelled, because the memory is short")]
+    Cancelled,
 }
 
 impl SnapshotError {
@@ -210,7 +213,7 @@ impl SnapshotError {
         match self {
             Self::Write { cause, .. } => crate::disk::is_full(cause),
             Self::DiskFull(_) => true,
-            Self::Journal(_) => false,
+            Self::Journal(_) | Self::Cancelled => false,
         }
     }
 }

@@ -135,7 +135,7 @@ fn register_capacity<S: Shards>(gauges: &Gauges<'_, S>, registry: &mut Registry)
     bytes(
         "open_snapshots_max",
         "Budget for open snapshots",
-        memory.views_max(),
+        memory.views_max,
     );
     bytes(
         "short_lived",

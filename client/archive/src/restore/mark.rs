@@ -7,6 +7,9 @@
 //! some prefixes may neither claim all keys nor, as a rule, write the record. Without a claim, each transaction
 //! checks that its keys are absent.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use trandb_backup::{Block, RESTORE_KEY};
 use trandb_client::{
     Check, Client, Committed, Key, KeyRange, Mutation, Reason, TransactionOps, Version,
@@ -25,6 +28,10 @@ use crate::{
     mirror::{is_bookkeeping, state_key},
     rights::lacks_right,
 };
+
+/// The pause after a target has refused a transaction for lack of memory, and the most pauses for one block.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+const FULL_PAUSES_MAX: u32 = 15;
 
 /// The treatment of a target that has keys, but no unbroken claim of this restore. A missing key of such a target may
 /// never have been written, or a client may have deleted it.
@@ -142,11 +149,25 @@ impl Found {
 }
 
 impl Mark {
-    /// Creates the keys of `block` in one transaction.
+    /// Creates the keys of `block`. A transaction takes more memory than its keys, until some seconds after its end. So
+    /// a target that is nearly full gets smaller transactions, after a pause.
     pub(super) async fn write(&self, target: &Client, block: Block) -> Result<(), Error> {
         let put = |(key, value, ttl)| Mutation::put(key, value, ttl);
-        let writes = block.into_iter().map(put).collect();
-        self.commit(target, writes, ClaimAction::Use).await
+        let writes: Vec<_> = block.into_iter().map(put).collect();
+        let (mut rest, mut count, mut pauses) = (&writes[..], writes.len(), 0);
+        while !rest.is_empty() {
+            let (part, later) = rest.split_at(count.min(rest.len()));
+            match self.commit(target, part.to_vec(), ClaimAction::Use).await {
+                Err(Error::Database(error))
+                    if error.code() == Some("memory_full") && pauses < FULL_PAUSES_MAX =>
+                {
+                    (count, pauses) = (count.div_ceil(2), pauses + 1);
+                    sleep(FULL_PAUSE).await;
+                }
+                written => rest = written.map(|()| later)?,
+            }
+        }
+        Ok(())
     }
 
     /// Ends the claim. The same transaction deletes the record unless it `keeps_record`, and the state of a mirror if it

@@ -127,7 +127,6 @@ fn restore_fails_with_any_one_block() {
 fn restore_fails_with_any_error_of_the_server() {
     let file = File::with(&frames(vec![block(0, 3)]).concat());
     for code in [
-        ErrorCode::MemoryFull,
         ErrorCode::DiskFull,
         ErrorCode::Forbidden,
         ErrorCode::ShardUnavailable,

@@ -1,7 +1,9 @@
 //! Draws calls and watches.
 
+use std::collections::BTreeSet;
+
 use super::{
-    Feature, Generator, Habit,
+    Choices, Feature, Generator, Habit,
     probes::{MISTAKES, OPERATOR_REQUESTS},
 };
 use crate::api::{
@@ -71,6 +73,18 @@ const KINDS: [(usize, Option<Feature>, Draw); 23] = [
     (3, Some(Feature::Claims), |_| Some(Call::ListClaims)),
 ];
 
+/// A load prefers its favourites this many times more than another program with a style does.
+const LOAD_FOCUS: usize = 40;
+
+/// Draws the number of a kind of call that `features` allow, by the weights of the kinds.
+pub(super) fn draw_kind(choices: &mut Choices, features: &BTreeSet<Feature>) -> usize {
+    let kinds = KINDS.iter().enumerate();
+    let allowed =
+        kinds.filter(|(_, (_, needed, _))| needed.is_none_or(|it| features.contains(&it)));
+    let lots = allowed.flat_map(|(kind, (weight, ..))| std::iter::repeat_n(kind, *weight));
+    *choices.pick(&lots.collect::<Vec<_>>())
+}
+
 /// The delimiters of listings, which take turns.
 const DELIMITERS: [&[&str]; 7] = [&[], &["/"], &[], &["a", "/1"], &[], &["é", "0", "n/"], &[]];
 
@@ -109,15 +123,19 @@ fn whole(prefix: &str) -> Page {
 
 impl Generator {
     pub(super) fn call(&mut self) -> Call {
+        if let Some(call) = self.chore() {
+            return call;
+        }
         let mut lots: Vec<Draw> = Vec::new();
         if self.program.style.is_some() {
             // Any favourite needs writes to race with.
             lots.resize(25, |it| Some(Call::Commit(it.transaction())));
         }
+        let focus = self.program.load.as_ref().map_or(1, |_| LOAD_FOCUS);
         for (kind, (weight, feature, draw)) in KINDS.into_iter().enumerate() {
             if feature.is_none_or(|feature| self.has(feature)) {
                 let bonus = self.program.style.as_ref().map_or(0, |it| it.bonus(kind));
-                lots.extend(std::iter::repeat_n(draw, weight + bonus));
+                lots.extend(std::iter::repeat_n(draw, weight + focus * bonus));
             }
         }
         let draw = *self.choices.pick(&lots);
@@ -218,7 +236,7 @@ impl Generator {
 
     fn read_of_keys(&mut self) -> Query {
         if self.follows(Habit::WideReads, 1) {
-            return Query::Values(self.distinct_keys(8));
+            return Query::Values(self.keys_of_read(8));
         }
         let key = self.key();
         let version = self.known.versions.get(&key).cloned();
@@ -230,7 +248,7 @@ impl Generator {
         match self.choices.below(5) {
             0..=2 => Query::Get(key, condition),
             3 => Query::Head(key, condition),
-            _ => Query::Values(self.distinct_keys(5)),
+            _ => Query::Values(self.keys_of_read(5)),
         }
     }
 

@@ -8,6 +8,7 @@ mod calls;
 mod choices;
 mod claims;
 mod knowledge;
+mod load;
 mod probes;
 mod program;
 mod style;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use self::knowledge::Knowledge;
 pub use self::{
     choices::Choices,
-    program::{Feature, Program},
+    program::{Chore, Feature, Load, Program},
     style::{Habit, Style},
 };
 use crate::{
@@ -190,6 +191,9 @@ impl Generator {
     }
 
     fn key(&mut self) -> Key {
+        if let Some(mut keys) = self.keys_of_load(0) {
+            return keys.remove(0);
+        }
         (*self.choices.pick(&KEYS[..self.program.keys])).to_owned()
     }
 
@@ -202,6 +206,9 @@ impl Generator {
 
     /// A range with a prefix, and some of the bounds that a query can name.
     fn range_within(&mut self, prefix: &str) -> Range {
+        if let Some(range) = self.range_of_load(prefix) {
+            return range;
+        }
         let mut bound = || self.choices.one_in(7).then(|| self.key());
         Range {
             start: bound(),

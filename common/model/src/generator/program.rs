@@ -97,6 +97,40 @@ pub struct Program {
     /// The calls that it prefers. The clients of a program with a style call in [rounds](super::Move::AwaitRound).
     #[serde(default)]
     pub style: Option<Style>,
+    /// The keys and sizes of a load, which replace the few small keys of other programs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+}
+
+/// The keys of a load, and the sizes of its calls.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load {
+    /// The beginning of each key. A number of eight digits follows it, and then the letter `k` up to the key's size.
+    pub prefix: String,
+    /// The number of keys.
+    pub keys: usize,
+    /// The size of each key.
+    pub key_bytes: usize,
+    /// The size of each value.
+    pub value_bytes: usize,
+    /// The most keys that one call writes.
+    pub width: usize,
+    /// The write that all calls repeat. Without one, the load has the calls of any program.
+    pub chore: Option<Chore>,
+}
+
+/// A kind of write that a job repeats on many keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Chore {
+    /// It puts values.
+    Put,
+    /// It renews times to live.
+    Renew,
+    /// It appends to values.
+    Append,
+    /// It deletes keys.
+    Delete,
 }
 
 impl Program {
@@ -116,6 +150,7 @@ impl Program {
             pause_ms_max: 3_000,
             decisions: None,
             style: None,
+            load: None,
             partitions: if choices.one_in(3) {
                 Self::draw_partitions(choices)
             } else {

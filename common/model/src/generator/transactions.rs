@@ -106,6 +106,9 @@ impl Generator {
 
     /// From one to `most` keys.
     pub(super) fn distinct_keys(&mut self, most: usize) -> Vec<Key> {
+        if let Some(keys) = self.keys_of_load(most) {
+            return keys;
+        }
         let mut keys = Vec::new();
         for _ in 0..=self.choices.below(most) {
             let key = self.key();
@@ -264,6 +267,9 @@ impl Generator {
     }
 
     fn value(&mut self, key: &str) -> Bytes {
+        if let Some(load) = &self.program.load {
+            return load.value();
+        }
         if key.starts_with("w/n/") && !self.choices.one_in(10) {
             return Bytes::from(*self.choices.pick(&["0", "5", "9", "10", "30", " -6\n"]));
         }
@@ -284,8 +290,11 @@ impl Generator {
         }
     }
 
-    /// A text, or bytes that are no UTF-8.
+    /// A text, or bytes that are no UTF-8. A load has only one value.
     fn unique_value(&mut self) -> Bytes {
+        if let Some(load) = &self.program.load {
+            return load.value();
+        }
         self.serial += 1;
         let ending: &[u8] = if self.choices.one_in(5) { b"\xff" } else { b"" };
         [format!("<{}>", self.serial).as_bytes(), ending]

@@ -12,7 +12,7 @@ use trandb_client::{
 use trandb_common::{Key, Value, limits::RANGE_KEYS_MAX};
 use trandb_server::TestServer;
 
-use super::{Shell, file, json, sum};
+use super::{Shell, file, json, records, sum};
 
 pub(super) fn backup_of(shell: &Shell) -> NamedTempFile {
     let backup = file("");
@@ -226,4 +226,27 @@ fn empty_backup_empties_a_prefix_and_a_damaged_one_changes_nothing() {
     assert_eq!(repair(&shell, &empty, "p/ --replace"), Ok([0, 0, 1, 0, 0]));
     assert_eq!(shell.ok("list"), "q");
     assert_eq!(repair(&shell, &empty, "p/ --replace"), Err(4));
+}
+
+#[test]
+fn backup_of_a_full_server_fits_into_one_of_the_same_size() {
+    let start = || {
+        Shell(
+            TestServer::builder()
+                .memory_limit(5 << 20)
+                .start()
+                .expect("a server"),
+        )
+    };
+    let (source, target) = (start(), start());
+    for first in (0..2_440).step_by(122) {
+        let part = file(&records("k", first..first + 122, &"v".repeat(2_000)));
+        source.ok(&format!("import {}", part.path().display()));
+    }
+    assert_eq!(
+        source.feed("put more --file -", &"v".repeat(100_000)).code,
+        Some(4)
+    );
+    target.ok(&restore(&backup_of(&source), ""));
+    assert_eq!(target.ok("count k"), source.ok("count k"));
 }

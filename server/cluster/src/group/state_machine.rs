@@ -106,6 +106,11 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// after the last chunk and for an invalidated snapshot. Equal states have equal chunks.
     fn next_chunk(&mut self, snapshot: &mut Self::Snapshot, bytes: usize) -> Option<Vec<u8>>;
 
+    /// Whether the chunks of a snapshot have ended before the last one. Most states never cancel a snapshot.
+    fn is_cancelled(_ended: &Self::Snapshot) -> bool {
+        false
+    }
+
     /// Begins to restore the snapshot that is to replace this state.
     fn begin_restore(&self) -> Self::Restorer {
         Self::Restorer::default()

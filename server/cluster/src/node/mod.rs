@@ -55,6 +55,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 use trandb_common::{Partitioning, wire::cluster::RecoveryPlan};
 use trandb_database::{
+    ceiling::Share,
     clock::Clock,
     protocol::ProtocolVersion,
     task,
@@ -69,7 +70,7 @@ use crate::{
     cluster_map::ClusterMap,
     group::Group as _,
     ids::{Epoch, GroupId, NodeId},
-    limits::{DRAIN_TIMEOUT, TRAFFIC_TIMEOUT},
+    limits::{DRAIN_TIMEOUT, TRAFFIC_TIMEOUT, queue_bytes_max},
     node_health::MemoryUsage,
     peer::{
         Identity, Listener, MemberId, Peers,
@@ -177,10 +178,13 @@ impl Node {
     fn start_connected(
         stored: Option<StoredNode>,
         mut config: Config,
-        peers: Peers,
-        listener: Listener,
+        mut peers: Peers,
+        mut listener: Listener,
     ) -> Result<Self, InvalidConfig> {
         config.check()?;
+        let ceiling = Arc::clone(&config.settings.ceiling);
+        peers.queue_bytes_max = queue_bytes_max(&ceiling);
+        listener.queue_bytes_max = peers.queue_bytes_max;
         if let Some(addresses) = stored.as_ref().and_then(|it| it.successor.as_ref()) {
             config.join_successor(addresses);
         }
@@ -195,7 +199,10 @@ impl Node {
         let first = AddressHistory::new(config.info.peer_addr.clone());
         let (disk, commitment, groups, history) = stored.unwrap_or((None, None, None, first));
         let journal = disk.as_ref().map(|disk| Arc::clone(disk.journal()));
-        let memory = LocalMemory::new(Arc::clone(&config.settings.ceiling), config.memory_limit);
+        if let Some(journal) = &journal {
+            journal.limit_backlog(ceiling.share(Share::DISK_BACKLOG));
+        }
+        let memory = LocalMemory::new(ceiling, config.memory_limit);
         let node = Self {
             peers: Arc::new(peers),
             clock: Clock::unset(),

@@ -7,20 +7,17 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::OwnedSemaphorePermit,
     time::{Instant, sleep, timeout_at},
 };
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
-use trandb_database::ceiling::{Booking, Ceiling};
+use trandb_database::ceiling::{Booking, Ceiling, Counted, Pool, Share};
 
 use super::messages::{
     request_error::{RequestError, RouteError},
     shard_request::ShardRequest,
     shard_response::RouteResult,
 };
-
-/// The memory for large replies that are not yet sent, in bytes.
-const BUDGET_BYTES: usize = 2 * PEER_BODY_BYTES_MAX;
 
 /// The largest reply that needs no room, in bytes.
 const SMALL_BYTES: usize = 64 * 1024;
@@ -30,37 +27,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The budget of one node.
 pub(super) struct ReplyEncoder {
-    budget: Arc<Semaphore>,
+    budget: Pool,
     ceiling: Arc<Ceiling>,
-}
-
-/// An encoded reply, which has its room until it is sent.
-struct Counted {
-    bytes: Bytes,
-    _room: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
 }
 
 impl ReplyEncoder {
     pub(super) fn new(ceiling: Arc<Ceiling>) -> Self {
-        let budget = Arc::new(Semaphore::new(BUDGET_BYTES));
+        let budget = ceiling.pool(Share::REPLIES);
         Self { budget, ceiling }
     }
 
-    async fn wait_for_room(&self, bytes: u32) -> Option<(OwnedSemaphorePermit, Booking)> {
-        let room = Arc::clone(&self.budget)
-            .acquire_many_owned(bytes)
-            .await
-            .ok()?;
+    async fn wait_for_room(&self, bytes: u64) -> (OwnedSemaphorePermit, Booking) {
+        let room = self.budget.take(bytes).await;
         loop {
             // The buffer of the encoding grows by doubling.
-            match Booking::for_result(&self.ceiling, 2 * u64::from(bytes)) {
-                Some(booking) => return Some((room, booking)),
+            match self.ceiling.book(2 * bytes) {
+                Some(booking) => return (room, booking),
                 None => sleep(POLL_INTERVAL).await,
             }
         }
@@ -78,21 +60,19 @@ impl ReplyEncoder {
         if bytes <= SMALL_BYTES {
             return encode(result);
         }
-        let error = match u32::try_from(bytes) {
-            Ok(room) if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX => {
-                let deadline = operation.reply_deadline(deadline);
-                let room = timeout_at(deadline, self.wait_for_room(room));
-                if let Ok(Some((room, booking))) = Box::pin(room).await {
-                    let bytes = encode(result);
-                    booking.settle(bytes.len() as u64);
-                    return Bytes::from_owner(Counted { bytes, _room: room });
-                }
-                RequestError::Unavailable
+        let error = if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX {
+            let deadline = operation.reply_deadline(deadline);
+            let room = timeout_at(deadline, self.wait_for_room(bytes as u64));
+            if let Ok((room, _booking)) = Box::pin(room).await {
+                let bytes = encode(result);
+                self.ceiling.record_response(bytes.len() as u64);
+                return Bytes::from_owner(Counted(bytes, room));
             }
+            RequestError::Unavailable
+        } else {
             // The reads of a transaction have limits of their own, so this is a large list.
-            _ => RequestError::TooLarge {
-                bytes: bytes as u64,
-            },
+            let bytes = bytes as u64;
+            RequestError::TooLarge { bytes }
         };
         let error = if operation.is_command() {
             RequestError::Unknown
@@ -138,7 +118,7 @@ mod tests {
         for _ in 0..20 {
             unsent.extend(reply(VALUE_BYTES_MAX).await);
         }
-        assert_eq!(unsent.len(), BUDGET_BYTES / VALUE_BYTES_MAX - 1);
+        assert_eq!(unsent.len(), (40 << 20) / VALUE_BYTES_MAX - 1);
         assert!(reply(1_000).await.is_some());
         unsent.pop();
         assert!(reply(VALUE_BYTES_MAX).await.is_some());

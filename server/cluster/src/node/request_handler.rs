@@ -1,13 +1,11 @@
 //! Answers the requests of other nodes.
 
 use std::{
-    future::ready,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{TryFutureExt as _, future::Either};
 use tokio::time::Instant;
 use trandb_database::protocol::SUCCESSORS;
 use trandb_trace::Recorder;
@@ -18,15 +16,12 @@ use super::{
     membership::{bootstrap_handler::BootstrapHandler, relocation::accept_address},
     messages::{
         peer_request::{ForwardedRequest, PeerRequest, TracedResult},
-        request_error::RouteError,
+        request_error::{RequestError, RouteError},
         shard_response::RouteResult,
     },
     replicas::creation::deliver,
     reply_encoder::ReplyEncoder,
-    requests::{
-        local_replicas::LocalReplicas,
-        read_index::{Confirmation, confirm_claims},
-    },
+    requests::read_index::{Confirmation, confirm_claims},
     supervision::{consistency::fingerprints, retirement::check_membership},
 };
 use crate::{
@@ -90,24 +85,25 @@ async fn handle_peer_request(
     request: Request,
 ) -> Result<Bytes, Refusal> {
     let (groups, health, epoch) = (&member.groups, &member.context.health, request.epoch);
+    let (size, decoded) = (request.body.len() as u64, decode(&request.body));
+    drop(request);
     let respond = async |request: &ForwardedRequest, confirmation| {
         let deadline = deadline_of(request);
-        let result =
-            run_forwarded(&member.local_shards, epoch, request, confirmation, deadline).await;
+        let result = run_forwarded(member, (epoch, size), request, confirmation, deadline).await;
         replies
             .encode(result, &request.operation, deadline, |result| {
                 encode(&result)
             })
             .await
     };
-    Ok(match decode(&request.body).ok_or(Refusal::Malformed)? {
+    Ok(match decoded.ok_or(Refusal::Malformed)? {
         PeerRequest::Shard(request) => respond(&request, None).await,
         PeerRequest::ConfirmingRead(request, claim) => {
             respond(&request, Some(Confirmation { voter: from, claim })).await
         }
         PeerRequest::TracedShard(request) => {
             let deadline = deadline_of(&request);
-            let run = run_forwarded(&member.local_shards, epoch, &request, None, deadline);
+            let run = run_forwarded(member, (epoch, size), &request, None, deadline);
             let (result, spans) = Box::pin(Recorder::run(run)).await;
             let node = groups.info.name.clone();
             let traced = |result| {
@@ -182,19 +178,21 @@ fn deadline_of(request: &ForwardedRequest) -> Instant {
     Instant::now() + Duration::from_millis(request.time_left)
 }
 
-/// Runs a request that was routed in the cluster's `epoch`. If either node has missed a recovery, the sender gets no
-/// leader and no layout, and tries again.
-fn run_forwarded(
-    local_shards: &LocalReplicas,
-    epoch: Epoch,
+/// Books and runs a request of `size` bytes that was routed in the cluster's `epoch`. If either node has missed a
+/// recovery, the sender gets no leader and no layout, and tries again.
+async fn run_forwarded(
+    member: &Member,
+    (epoch, size): (Epoch, u64),
     request: &ForwardedRequest,
     confirmation: Option<Confirmation>,
     deadline: Instant,
-) -> impl Future<Output = RouteResult> {
-    let groups = &local_shards.groups;
-    if epoch != groups.layout.epoch() {
-        return Either::Left(ready(Err(RouteError::NotLeader(None))));
+) -> RouteResult {
+    let (layout, replicas) = (&member.groups.layout, &member.local_shards);
+    if epoch != layout.epoch() {
+        return Err(RouteError::NotLeader(None));
     }
-    let run = local_shards.run(request.shard, &request.operation, confirmation, deadline);
-    Either::Right(run.map_ok(|response| response.with_layout(&groups.layout)))
+    let booking = replicas.health.memory.budget.ceiling().book_request(size);
+    let _booking = booking.ok_or(RouteError::Failed(RequestError::Overloaded))?;
+    let run = replicas.run(request.shard, &request.operation, confirmation, deadline);
+    Ok(run.await?.with_layout(layout))
 }

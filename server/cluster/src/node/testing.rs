@@ -163,6 +163,11 @@ impl ReplicaProbe {
         self.0.compact_log().await
     }
 
+    /// See [`RaftGroup::write_snapshot`].
+    pub async fn write_snapshot(&self) -> Result<bool, trandb_storage::SnapshotError> {
+        self.0.write_snapshot().await
+    }
+
     /// Stops the replica without replacing it, as a failure does.
     pub async fn fail(&self) {
         self.0.shutdown().await;

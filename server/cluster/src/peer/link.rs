@@ -50,8 +50,7 @@ use crate::{
     ids::{GroupId, NodeId},
     limits::{
         BULK_BYTES, BULK_GAP_MAX, CALLS_MAX, CONNECT_TIMEOUT, CONNECTION_IDLE_TIMEOUT,
-        HANDSHAKE_TIMEOUT, PING_INTERVAL, PING_TIMEOUT, QUEUE_BYTES_MAX, RECONNECT_DELAY_MAX,
-        RECONNECT_DELAY_MIN,
+        HANDSHAKE_TIMEOUT, PING_INTERVAL, PING_TIMEOUT, RECONNECT_DELAY_MAX, RECONNECT_DELAY_MIN,
     },
     timeline::TimelineId,
     transport::{Address, Refusal, Request, TransportError},
@@ -71,6 +70,7 @@ pub(super) struct Link {
     broken: Notify,
     /// Notified when the last call has ended.
     drained: Notify,
+    queue_bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -106,7 +106,7 @@ pub(super) enum BeginError {
 }
 
 impl Link {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(queue_bytes_max: usize) -> Self {
         let state = State {
             outbox: Outbox::default(),
             calls: BTreeMap::new(),
@@ -125,6 +125,7 @@ impl Link {
             work: Notify::new(),
             broken: Notify::new(),
             drained: Notify::new(),
+            queue_bytes_max,
         }
     }
 
@@ -164,7 +165,7 @@ impl Link {
             return Err(BeginError::Failed(error.clone()));
         }
         let bytes = state.outbox.bytes() + request.body.len();
-        if state.calls.len() >= CALLS_MAX || bytes > QUEUE_BYTES_MAX {
+        if state.calls.len() >= CALLS_MAX || bytes > self.queue_bytes_max {
             return Err(BeginError::Failed(TransportError::Overloaded));
         }
         if state.calls.is_empty() {

@@ -16,6 +16,7 @@ use tokio::{
 };
 use tracing::{debug, error, info, warn};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
+use trandb_database::ceiling::Ceiling;
 
 use super::{
     Identity,
@@ -30,7 +31,7 @@ use crate::{
     ids::{GroupId, NodeId},
     limits::{
         CALLS_MAX, CONNECTION_IDLE_TIMEOUT, HANDSHAKE_TIMEOUT, INCOMING_CONNECTIONS_MAX,
-        LINGER_TIMEOUT, PING_INTERVAL, QUEUE_BYTES_MAX,
+        LINGER_TIMEOUT, PING_INTERVAL, queue_bytes_max,
     },
     timeline::TimelineId,
     transport::{Handler, Refusal, Request},
@@ -48,6 +49,8 @@ pub struct Listener {
     accept: Box<dyn DynAccept>,
     ip_hints: Option<Arc<IpHints>>,
     identity: Identity,
+    /// See [`queue_bytes_max`].
+    pub(crate) queue_bytes_max: usize,
 }
 
 impl Listener {
@@ -57,6 +60,7 @@ impl Listener {
             ip_hints: accept.ip_hints(),
             accept: Box::new(accept),
             identity,
+            queue_bytes_max: queue_bytes_max(&Ceiling::default()),
         }
     }
 
@@ -88,11 +92,10 @@ impl Listener {
                 Ok((stream, from)) if connections.len() < INCOMING_CONNECTIONS_MAX => {
                     let (identity, ip_hints) = (self.identity.clone(), self.ip_hints.clone());
                     let (handler, stopped) = (Arc::clone(&handler), stopped.clone());
-                    connections.spawn(async move {
-                        let served =
-                            serve_stream(stream, from.ip(), identity, ip_hints, handler, stopped);
-                        (from, served.await)
-                    });
+                    let (ip, bytes_max) = (from.ip(), self.queue_bytes_max);
+                    let served =
+                        serve_stream(stream, ip, identity, ip_hints, handler, bytes_max, stopped);
+                    connections.spawn(async move { (from, served.await) });
                 }
                 Ok((_, from)) => warn!(%from, "dropped a connection: too many connections"),
                 Err(error) => {
@@ -130,6 +133,7 @@ async fn serve_stream<H: Handler>(
     identity: Identity,
     ip_hints: Option<Arc<IpHints>>,
     handler: Arc<H>,
+    queue_bytes_max: usize,
     stopped: watch::Receiver<bool>,
 ) -> CloseReason {
     let (reader, mut writer) = split(stream);
@@ -175,6 +179,7 @@ async fn serve_stream<H: Handler>(
         handler,
         responses: Arc::clone(&responses),
         handlers: JoinSet::new(),
+        queue_bytes_max,
         draining: false,
     };
     let end = tokio::select! {
@@ -200,6 +205,7 @@ struct IncomingConnection<H> {
     handler: Arc<H>,
     responses: Arc<ResponseQueue>,
     handlers: JoinSet<()>,
+    queue_bytes_max: usize,
     draining: bool,
 }
 
@@ -300,7 +306,7 @@ impl<H: Handler> IncomingConnection<H> {
             0
         };
         let bytes = state.request_bytes + unsent + request.body.len();
-        if self.handlers.len() >= CALLS_MAX || bytes > QUEUE_BYTES_MAX {
+        if self.handlers.len() >= CALLS_MAX || bytes > self.queue_bytes_max {
             return Err(Refusal::Busy);
         }
         Ok(())

@@ -9,6 +9,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
+use trandb_database::ceiling::Ceiling;
 
 use super::{
     AddressBook, Identity, IpHints, MemberId,
@@ -16,7 +17,7 @@ use super::{
     network::{DynNetwork, Network},
 };
 use crate::{
-    limits::PEERS_MAX,
+    limits::{PEERS_MAX, queue_bytes_max},
     timeline::TimelineId,
     transport::{Address, Request, Transport, TransportError},
 };
@@ -33,6 +34,8 @@ pub struct Peers {
     identity: Identity,
     addresses: Arc<AddressBook>,
     links: Mutex<Links>,
+    /// See [`queue_bytes_max`].
+    pub(crate) queue_bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +57,7 @@ impl Peers {
             identity,
             addresses: Arc::default(),
             links: Mutex::default(),
+            queue_bytes_max: queue_bytes_max(&Ceiling::default()),
         }
     }
 
@@ -63,6 +67,7 @@ impl Peers {
             network: Arc::clone(&self.network),
             ip_hints: self.ip_hints.clone(),
             identity: Identity::unassigned(),
+            queue_bytes_max: self.queue_bytes_max,
             addresses: Arc::default(),
             links: Mutex::default(),
         }
@@ -174,7 +179,7 @@ impl Peers {
         if links.tasks.len() >= PEERS_MAX {
             return Err(TransportError::Overloaded);
         }
-        let link = Arc::new(Link::new());
+        let link = Arc::new(Link::new(self.queue_bytes_max));
         let task = LinkTask {
             network: Arc::clone(&self.network),
             ip_hints: self.ip_hints.clone(),

@@ -5,9 +5,9 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use super::Ceiling;
+use super::{Ceiling, Share};
 
-/// The share of one Raft log in the memory of its node. All logs together get one [step](Ceiling::step).
+/// The share of one Raft log in the memory of its node. All logs together get [one share](Share::LOGS).
 #[derive(Debug)]
 pub struct LogShare {
     ceiling: Arc<Ceiling>,
@@ -35,7 +35,7 @@ impl LogShare {
     }
 
     fn equal_share(&self) -> u64 {
-        self.ceiling.step() / self.ceiling.logs.load(Ordering::Relaxed)
+        self.ceiling.share(Share::LOGS) / self.ceiling.logs.load(Ordering::Relaxed)
     }
 
     /// The size at which the log drops entries that no responsive replica needs, in bytes.
@@ -44,14 +44,19 @@ impl LogShare {
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 
-    /// The size up to which the log keeps entries for lagging replicas, in bytes. All logs together may take half of
-    /// the ceiling for that.
+    /// The size up to which the log keeps entries for lagging replicas, in bytes.
     pub fn pinned_bytes_max(&self) -> usize {
         let own = self.bytes.load(Ordering::Relaxed);
         let others = self.ceiling.log_bytes().saturating_sub(own);
-        let all = self.ceiling.pressure().shrink(self.ceiling.bytes / 2);
-        let bytes = all.saturating_sub(others);
+        let all = self.ceiling.share(Share::PINNED_LOGS);
+        let bytes = self.ceiling.pressure().shrink(all).saturating_sub(others);
         usize::try_from(bytes.max(self.equal_share())).unwrap_or(usize::MAX)
+    }
+
+    /// Whether the log holds far more than a compaction would leave. Its majority then lags behind the leader.
+    pub fn is_exhausted(&self) -> bool {
+        let unpinned = self.ceiling.share(Share::LOGS);
+        self.bytes.load(Ordering::Relaxed).saturating_sub(unpinned) > self.pinned_bytes_max() as u64
     }
 }
 
@@ -88,6 +93,12 @@ mod tests {
         ceiling.record(ceiling.threshold(Pressure::Shedding));
         assert_eq!(logs[0].usual_bytes(), 2 << 20);
         logs[1].record(10 << 20);
-        assert_eq!(logs[0].pinned_bytes_max(), 22 << 20);
+        assert_eq!(logs[0].pinned_bytes_max(), 16 << 20);
+        logs[1].record(1 << 20);
+        assert_eq!(logs[0].pinned_bytes_max(), 23 << 20);
+        for (bytes, is_exhausted) in [(55 << 20, false), (56 << 20, true)] {
+            logs[0].record(bytes);
+            assert_eq!(logs[0].is_exhausted(), is_exhausted);
+        }
     }
 }

@@ -1,20 +1,31 @@
 //! The memory ceiling: one bound for all memory that the process really takes.
 //!
 //! The ceiling is the memory of the container or the machine, less a *margin*. A monitor [records](Ceiling::record)
-//! the memory in use. A write that adds data must fit into the *headroom* below the ceiling. A large request first
-//! makes a [`Booking`]. Everything else follows the [`Pressure`]. Only decisions before the log depend on the ceiling,
-//! so replicas stay equal.
+//! the memory in use. A write that adds data must fit into the *headroom* below the ceiling. Three mechanisms keep
+//! everything else within bounds:
+//!
+//! - Each request makes a [`Booking`] before it takes its memory.
+//! - Each queue and buffer has a [`Share`] of the ceiling.
+//! - Near the ceiling, each level of [`Pressure`] calls for some [`Measure`]s.
+//!
+//! Only decisions before the log depend on the ceiling, so replicas stay equal.
 
+mod booking;
 mod log_share;
+mod pressure;
+mod shares;
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU8, AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-pub use self::log_share::LogShare;
+use self::booking::Account;
+pub use self::{
+    booking::{Booking, COPIES_PER_REQUEST, FLAT_CHARGE_BYTES, SMALL_BOOKING_BYTES},
+    log_share::LogShare,
+    pressure::{Measure, Pressure},
+    shares::{Counted, Pool, Share},
+};
 
 const MIB: u64 = 1 << 20;
 
@@ -23,45 +34,6 @@ const STEP_DIVISOR: u64 = 16;
 
 /// The least margin, in bytes. It holds the program's own pages and the read of one full page.
 const MARGIN_BYTES_MIN: u64 = 20 * MIB;
-
-/// A large request or result takes about this multiple of its size, while it is decoded, logged and replicated.
-pub const COPIES_PER_REQUEST: u64 = 3;
-
-/// How near the process is to its ceiling. Each pressure includes the measures of the lower ones.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pressure {
-    /// Only the budgets apply.
-    #[default]
-    Normal,
-    /// From two steps below the ceiling: Raft logs and the old values of snapshots [shrink](Self::shrink).
-    Shedding,
-    /// From one step below the ceiling: few new connections are served, and a backup loses its old values.
-    Refusing,
-    /// From a quarter of the margin above the ceiling: new outcomes, aborts, snapshots and watches are refused.
-    Overfull,
-    /// From five eighths of the margin above the ceiling: only small reads and single writes pass, and stalled
-    /// connections are closed.
-    Critical,
-}
-
-impl Pressure {
-    const ALL: [Self; 5] = [
-        Self::Normal,
-        Self::Shedding,
-        Self::Refusing,
-        Self::Overfull,
-        Self::Critical,
-    ];
-
-    /// Returns the part of a budget that remains for data that the server can do without.
-    pub fn shrink(self, bytes: u64) -> u64 {
-        match self {
-            Self::Normal => bytes,
-            Self::Shedding | Self::Refusing | Self::Overfull => bytes / 8,
-            Self::Critical => 0,
-        }
-    }
-}
 
 /// The ceiling of a process, and its latest measurement. The default is never reached.
 #[derive(Debug)]
@@ -72,8 +44,8 @@ pub struct Ceiling {
     /// An index into [`Pressure::ALL`].
     pressure: AtomicU8,
     changes: watch::Sender<Pressure>,
-    /// The bytes of all [`Booking`]s.
-    booked: AtomicU64,
+    own: Account,
+    followers: Account,
     logs: AtomicU64,
     log_bytes: AtomicU64,
 }
@@ -103,7 +75,8 @@ impl Ceiling {
             used: AtomicU64::new(0),
             pressure: AtomicU8::new(0),
             changes: watch::Sender::default(),
-            booked: AtomicU64::new(0),
+            own: Account::default(),
+            followers: Account::default(),
             logs: AtomicU64::new(0),
             log_bytes: AtomicU64::new(0),
         }
@@ -157,10 +130,12 @@ impl Ceiling {
         self.bytes.saturating_sub(self.used())
     }
 
-    /// The memory that results may take, in bytes. It includes three quarters of the margin, so that reads go on at the
-    /// ceiling.
-    pub fn result_room(&self) -> u64 {
-        (self.bytes + self.margin / 4 * 3).saturating_sub(self.used())
+    /// Records that a response of `bytes` has replaced its booking. Near the ceiling, these bytes count as used until
+    /// the next measurement.
+    pub fn record_response(&self, bytes: u64) {
+        if self.pressure() > Pressure::Normal {
+            self.used.fetch_add(bytes, Ordering::Relaxed);
+        }
     }
 
     /// The pressure at the latest measurement.
@@ -168,11 +143,20 @@ impl Ceiling {
         Pressure::ALL[usize::from(self.pressure.load(Ordering::Relaxed))]
     }
 
-    /// Waits until the pressure is at least `pressure`.
-    pub fn reached(&self, pressure: Pressure) -> impl Future<Output = ()> + Send + use<> {
+    /// Whether `measure` applies since the latest measurement.
+    pub fn calls_for(&self, measure: Measure) -> bool {
+        self.pressure().calls_for(measure)
+    }
+
+    /// Waits until `measure` applies.
+    pub fn wait_for(&self, measure: Measure) -> impl Future<Output = ()> + Send + use<> {
         let mut changes = self.changes.subscribe();
         async move {
-            if changes.wait_for(|now| *now >= pressure).await.is_err() {
+            if changes
+                .wait_for(|now| now.calls_for(measure))
+                .await
+                .is_err()
+            {
                 std::future::pending::<()>().await;
             }
         }
@@ -191,54 +175,6 @@ impl Ceiling {
     }
 }
 
-/// Memory that a request is about to take, and that no measurement shows yet.
-#[derive(Debug)]
-pub struct Booking {
-    ceiling: Arc<Ceiling>,
-    bytes: u64,
-}
-
-impl Booking {
-    /// Books `bytes` of the headroom for a request's body.
-    ///
-    /// # Errors
-    ///
-    /// They do not fit. The error tells whether they would fit without the other bookings.
-    pub fn for_body(ceiling: &Arc<Ceiling>, bytes: u64) -> Result<Self, bool> {
-        let room = ceiling.headroom();
-        Self::within(ceiling, bytes, room).ok_or(bytes <= room)
-    }
-
-    /// Books `bytes` of the [room for results](Ceiling::result_room).
-    pub fn for_result(ceiling: &Arc<Ceiling>, bytes: u64) -> Option<Self> {
-        Self::within(ceiling, bytes, ceiling.result_room())
-    }
-
-    fn within(ceiling: &Arc<Ceiling>, bytes: u64, room: u64) -> Option<Self> {
-        let fitting = |booked: u64| (booked + bytes <= room).then_some(booked + bytes);
-        ceiling
-            .booked
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, fitting)
-            .ok()?;
-        let ceiling = Arc::clone(ceiling);
-        Some(Self { ceiling, bytes })
-    }
-
-    /// Ends the booking of a result whose response has `bytes`. Near the ceiling, these count as used until the next
-    /// measurement.
-    pub fn settle(self, bytes: u64) {
-        if self.ceiling.pressure() > Pressure::Normal {
-            self.ceiling.used.fetch_add(bytes, Ordering::Relaxed);
-        }
-    }
-}
-
-impl Drop for Booking {
-    fn drop(&mut self) {
-        self.ceiling.booked.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 /// The changes of the pressure that leave it above normal.
 #[derive(Debug)]
 pub struct Shortages(watch::Receiver<Pressure>);
@@ -247,7 +183,11 @@ impl Shortages {
     /// Waits for the next change.
     pub async fn next(&mut self) {
         while self.0.changed().await.is_ok() {
-            if *self.0.borrow_and_update() > Pressure::Normal {
+            if self
+                .0
+                .borrow_and_update()
+                .calls_for(Measure::SHRINK_BUDGETS)
+            {
                 return;
             }
         }

@@ -10,12 +10,12 @@ use std::{
 };
 
 use trandb_common::limits::LOCK_WAIT_MAX;
-use trandb_engine::{Input, Mutation, ShardId};
+use trandb_engine::{Input, ShardId};
 
 use super::{Committed, Error, TransactionSpec, Transactions};
 use crate::{
     Shards,
-    ceiling::Pressure,
+    ceiling::Measure,
     shards::{ShardQueries as _, in_one_layout},
     sync::Instant,
 };
@@ -61,21 +61,16 @@ impl<S: Shards> Transactions<S> {
     fn foresee_refusal(&self, spec: &TransactionSpec, home: Option<ShardId>) -> Option<Error> {
         let memory = self.shards.memory();
         // Even a transaction of deletes leaves records, and may free nothing.
-        if memory.pressure == Pressure::Critical && spec.body.has_writes() {
+        if memory.pressure.calls_for(Measure::REFUSE_TRANSACTIONS) && spec.body.has_writes() {
             return Some(Error::Overloaded);
         }
-        if memory.has_full_outcomes()
+        let sets_values = spec.body.sets_values() && !spec.body.creates_lock();
+        if memory.refuses_outcomes(!sets_values)
             && home.is_some_and(|home| self.full_homes.lock().contains(&home))
         {
             return Some(Error::Overloaded);
         }
         let (limit, used) = (memory.effective_limit(), memory.used.stored);
-        let sets_values = spec
-            .body
-            .operations()
-            .writes
-            .iter()
-            .any(Mutation::sets_value);
         let has_participants = || spec.body.parts(self.shards.layout()).len() > 1;
         (memory.is_full() && sets_values && has_participants())
             .then_some(Error::MemoryFull { limit, used })

@@ -8,7 +8,7 @@
 //! - `optimistic_read` runs a transaction without writes and without an id, unless writers interfere.
 //! - `size_check` refuses a transaction that is far too large, before it runs.
 //! - `early_refusal` keeps refused transactions from filling the memory with their records.
-//! - `deletion_turns` limits the keys that deletions of ranges lock at the same time.
+//! - `range_locks` estimates the memory of the locks that the deletion of a range takes.
 //! - `down_shards` keeps a transaction from locking some shards while another one is down.
 //! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
@@ -23,7 +23,6 @@
 
 mod context;
 mod crash_cleanup;
-mod deletion_turns;
 mod down_shards;
 mod driver;
 mod early_refusal;
@@ -32,6 +31,7 @@ mod optimistic_read;
 mod pending_acks;
 mod pending_forgets;
 mod queue_place;
+mod range_locks;
 mod resolver_task;
 mod services;
 mod size_check;
@@ -60,7 +60,6 @@ use trandb_trace::Instrument as _;
 pub use self::context::TransactionContext;
 pub(crate) use self::queue_place::QueuePlace;
 use self::{
-    deletion_turns::{DeletionTurns, large_deletion_bytes},
     driver::{Completion, Progress},
     early_refusal::FullHomes,
     pending_acks::PendingAcks,
@@ -68,6 +67,7 @@ use self::{
 };
 use crate::{
     Shards,
+    ceiling::{Pool, SMALL_BOOKING_BYTES, Share},
     shards::{ShardError, ShardQueries as _, in_one_layout},
     sync::{AtomicU64, Instant},
     task,
@@ -187,7 +187,7 @@ pub(crate) struct Transactions<S> {
     services: Arc<Services<S>>,
     pending_acks: PendingAcks,
     full_homes: FullHomes,
-    deletion_turns: DeletionTurns,
+    deletions: Pool,
     in_doubt: AtomicU64,
 }
 
@@ -196,11 +196,11 @@ impl<S: Shards> Transactions<S> {
         let context = Arc::new(context);
         Self {
             services: Arc::new(Services::new(Arc::clone(&shards), Arc::clone(&context))),
+            deletions: shards.ceiling().pool(Share::DELETIONS),
             shards,
             context,
             pending_acks: PendingAcks::default(),
             full_homes: FullHomes::default(),
-            deletion_turns: DeletionTurns::default(),
             in_doubt: AtomicU64::new(0),
         }
     }
@@ -234,6 +234,7 @@ impl<S: Shards> Transactions<S> {
         mut refusal: Option<Input>,
     ) -> Result<Committed, Error> {
         let predicates = spec.body.predicates();
+        let deletes_ranges = predicates.is_some_and(|it| !it.range_deletes.is_empty());
         if predicates.is_some() || spec.id.is_some() {
             spec.body = spec.body.retaining_results();
         }
@@ -250,16 +251,18 @@ impl<S: Shards> Transactions<S> {
                 .await
                 .flatten();
         }
-        let _turn = if refusal.is_none()
-            && let Some(bytes) = large_deletion_bytes(&*self.shards, &spec.body, now)
-        {
-            let turn = self.deletion_turns.acquire(bytes);
-            let turn = Box::pin(within_half(&mut spec.timeout, turn)).await;
-            refusal = turn.is_none().then_some(Input::Timeout);
-            turn
-        } else {
-            None
-        };
+        let mut locks = None;
+        if refusal.is_none() && deletes_ranges {
+            let booked = Box::pin(async {
+                let bytes = range_locks::bytes(&*self.shards, &spec.body, now).await;
+                // A small deletion is covered by the booking of its request.
+                (bytes > SMALL_BOOKING_BYTES).then_some(())?;
+                Some(self.deletions.take(bytes).await)
+            });
+            locks = within_half(&mut spec.timeout, booked).await;
+            refusal = locks.is_none().then_some(Input::Timeout);
+        }
+        let sets_values = spec.body.sets_values();
         let transaction = Transaction {
             id: spec.id.unwrap_or_else(|| self.context.new_transaction_id()),
             retain_outcome: spec.id.is_some(),
@@ -268,10 +271,16 @@ impl<S: Shards> Transactions<S> {
         let may_skip_log = spec.id.is_none() && refusal.is_none();
         let layout = self.shards.layout();
         let read = may_skip_log.then(|| OptimisticRead::new(&transaction.body, layout));
-        match read.flatten() {
+        let result = match read.flatten() {
             // Boxed, so that other transactions reserve no space for this future.
             Some(read) => Box::pin(self.read((layout, read), transaction, spec.timeout)).await,
             None => self.coordinate(transaction, spec.timeout, refusal).await,
+        };
+        drop(locks);
+        match result {
+            // It lacks only the room for its locks, which other transactions are about to release.
+            Err(Error::MemoryFull { .. }) if !sets_values => Err(Error::Overloaded),
+            result => result,
         }
     }
 

@@ -5,12 +5,9 @@
 
 use std::sync::Arc;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::ceiling::{Ceiling, Pressure};
-
-/// The size of the shared memory.
-const SHARED_BYTES: usize = 32 << 20;
+use crate::ceiling::{Ceiling, Measure, Pool, Share};
 
 /// The bytes that each reservation may use without drawing on the shared memory.
 const OWN_BYTES: usize = 512 << 10;
@@ -18,7 +15,7 @@ const OWN_BYTES: usize = 512 << 10;
 /// One reservation in the shared memory.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
-    shared: Arc<Semaphore>,
+    shared: Pool,
     ceiling: Arc<Ceiling>,
     reserved: Option<OwnedSemaphorePermit>,
 }
@@ -27,8 +24,8 @@ impl ReadAhead {
     /// Creates the shared memory, with an empty reservation.
     pub(super) fn new(ceiling: Arc<Ceiling>) -> Self {
         Self {
+            shared: ceiling.pool(Share::READ_AHEAD),
             ceiling,
-            shared: Arc::new(Semaphore::new(SHARED_BYTES)),
             reserved: None,
         }
     }
@@ -36,7 +33,7 @@ impl ReadAhead {
     /// Returns a further empty reservation in the same memory.
     pub(super) fn another(&self) -> Self {
         Self {
-            shared: Arc::clone(&self.shared),
+            shared: self.shared.clone(),
             ceiling: Arc::clone(&self.ceiling),
             reserved: None,
         }
@@ -48,11 +45,12 @@ impl ReadAhead {
             .reserved
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing = u32::try_from(bytes.saturating_sub(OWN_BYTES + reserved)).unwrap_or(u32::MAX);
-        if missing > 0 && self.ceiling.pressure() > Pressure::Normal {
+        let missing = bytes.saturating_sub(OWN_BYTES + reserved) as u64;
+        let is_beyond_pool = reserved as u64 + missing > self.ceiling.share(Share::READ_AHEAD);
+        if is_beyond_pool || (missing > 0 && self.ceiling.calls_for(Measure::FREEZE_BUFFERS)) {
             return false;
         }
-        let Ok(more) = Arc::clone(&self.shared).try_acquire_many_owned(missing) else {
+        let Some(more) = self.shared.try_take(missing) else {
             return false;
         };
         match &mut self.reserved {

@@ -15,11 +15,15 @@ use crate::{
     transactions::{
         attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
         outcomes::record_bytes,
+        transaction::creates_lock,
     },
 };
 
 /// The memory of a view with the longest prefix, in bytes.
 const VIEW_BYTES_MAX: u64 = 2_560;
+
+/// The most that a lock adds, in bytes.
+const LOCK_BYTES_MAX: u64 = 4 * 1024;
 
 /// The memory of one shard or several, by its purpose, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -153,6 +157,21 @@ impl Shard {
             Command::Split(step) => step.bytes() > 0,
             _ => false,
         }
+    }
+
+    /// Whether `command` opens a session, or creates one small key with a time to live or with a session.
+    pub fn takes_lock(command: &Command) -> bool {
+        let has_session = command.extension().is_some_and(|it| joined_bytes(it) > 0);
+        let is_lock = match command.unstamped() {
+            Command::Session(_) => true,
+            Command::Write(write) => {
+                write.condition.if_none_match.is_some() && write.mutation.ttl().is_some()
+            }
+            Command::Prepare(prepare) => creates_lock(&prepare.part, has_session),
+            Command::Commit(commit) => creates_lock(&commit.part, has_session),
+            _ => false,
+        };
+        is_lock && Self::growth_max(command) <= LOCK_BYTES_MAX
     }
 
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).

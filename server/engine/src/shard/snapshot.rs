@@ -145,6 +145,13 @@ enum Item {
     Claims(Box<Claims>),
 }
 
+impl SnapshotCursor {
+    /// Whether the last chunk was returned. The chunks of a cancelled snapshot end without it, and must not be kept.
+    pub fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+}
+
 impl Item {
     fn entry(entry: Entry<'_>) -> Self {
         let (key, value) = (entry.to_key(), entry.to_value());
@@ -210,7 +217,8 @@ impl Shard {
     }
 
     /// The next chunk of a snapshot, which exceeds `bytes` by at most one item. `None` after the
-    /// last chunk, or if another snapshot has begun. Frees the old values of the chunk's keys.
+    /// last chunk, or if the snapshot was cancelled: see [`SnapshotCursor::is_finished`]. Frees the old values of the
+    /// chunk's keys.
     pub fn next_chunk(&mut self, snapshot: &mut SnapshotCursor, bytes: usize) -> Option<Vec<u8>> {
         if snapshot.is_finished {
             return None;

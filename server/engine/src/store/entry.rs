@@ -7,7 +7,7 @@ use trandb_common::{
     mutation::INTEGER_BYTES_MAX,
 };
 
-use super::undo_log::MemorySize;
+use super::undo_log::{MemorySize, Restore};
 use crate::{LogTime, Mutation};
 
 /// Memory of an entry that is not packed, beside its value and a long key, in bytes: its slot (about 64), its share of
@@ -162,7 +162,7 @@ impl OwnedEntry {
     }
 }
 
-/// An entry and its deadline in an undo log.
+/// An entry and its deadline before a change.
 #[derive(Debug, Clone)]
 pub(crate) struct BeforeImage(OwnedEntry, Option<LogTime>);
 
@@ -181,6 +181,54 @@ impl<'a> From<&'a BeforeImage> for Entry<'a> {
 impl MemorySize for BeforeImage {
     fn bytes(&self) -> u64 {
         entry_bytes(&self.0.key, self.0.value.len())
+    }
+}
+
+/// The before-image of a key for a backup or for a snapshot of the shard.
+#[derive(Debug, Clone)]
+pub(crate) enum Undo {
+    /// The whole entry.
+    Entry(BeforeImage),
+    /// The deadline of an entry whose value is unchanged, and the length of its key.
+    Deadline(Option<LogTime>, usize),
+}
+
+impl Undo {
+    /// The image of `entry` before a change that `keeps_value`, or not.
+    pub(crate) fn new(entry: Entry<'_>, keeps_value: bool) -> Self {
+        if keeps_value {
+            Self::Deadline(entry.deadline, entry.key.len())
+        } else {
+            Self::Entry(entry.into())
+        }
+    }
+}
+
+impl<'a> Restore<'a, Undo> for Entry<'a> {
+    fn restore(was: &'a Undo, now: Option<Self>) -> Self {
+        match was {
+            Undo::Entry(image) => image.into(),
+            Undo::Deadline(deadline, _) => now.expect("it is unchanged").with_deadline(*deadline),
+        }
+    }
+}
+
+impl MemorySize for Undo {
+    fn bytes(&self) -> u64 {
+        match self {
+            Self::Entry(image) => image.bytes(),
+            Self::Deadline(_, key_bytes) => unpacked_key_bytes(*key_bytes),
+        }
+    }
+
+    fn is_partial(&self) -> bool {
+        matches!(self, Self::Deadline(..))
+    }
+
+    fn complete(&mut self, later: Self) {
+        if let (Self::Deadline(deadline, _), Self::Entry(BeforeImage(entry, _))) = (&*self, later) {
+            *self = Self::Entry(BeforeImage(entry, *deadline));
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use trandb_common::{Key, Value};
 
 use super::{
     deadlines::Deadlines,
-    entry::{BeforeImage, Entry, SlotNumber},
+    entry::{Entry, SlotNumber, Undo},
     generations::Generations,
     hash_index::HashIndex,
     slots::Slots,
@@ -28,9 +28,9 @@ pub(crate) struct KeyMap {
     deadlines: Deadlines,
     index: HashIndex,
     sorted_keys: SortedKeys,
-    undo_log: UndoLog<Key, BeforeImage>,
+    undo_log: UndoLog<Key, Undo>,
     /// A second undo log, so that snapshots go on during a backup.
-    backup: Option<(SnapshotHandle, UndoLog<Key, BeforeImage>)>,
+    backup: Option<(SnapshotHandle, UndoLog<Key, Undo>)>,
     generations: Generations,
 }
 
@@ -148,7 +148,7 @@ impl KeyMap {
     ) {
         let hash = self.index.hash(key.as_bytes());
         let found = self.index.find(hash, key.as_bytes(), &self.slots);
-        self.record_change(key, found);
+        self.record_change(key, found, Some((counter, value)));
         let slot = if let Some(slot) = found {
             replaced(self.slots.get(slot).value);
             let find_slot = self.index.slot_finder();
@@ -167,16 +167,16 @@ impl KeyMap {
 
     /// Removes the entry of `key`, and returns whether there was one. Shows it to `removed`.
     pub(crate) fn remove(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) -> bool {
-        self.remove_with(key, Self::record_change, removed)
+        let record = |map: &mut Self, key: &Key, found| map.record_change(key, found, None);
+        self.remove_with(key, record, removed)
     }
 
     /// Like [`remove`](Self::remove), for an entry that no backup and no view reads.
     pub(crate) fn discard(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) {
         let record = |map: &mut Self, key: &Key, found: Option<SlotNumber>| {
             let deadline = |slot: SlotNumber| map.deadlines.get(slot.index());
-            let before =
-                || found.map(|slot| map.slots.get(slot).with_deadline(deadline(slot)).into());
-            map.undo_log.record(key, before);
+            let before = |slot| Undo::new(map.slots.get(slot).with_deadline(deadline(slot)), false);
+            map.undo_log.record(key, || found.map(before));
         };
         self.remove_with(key, record, removed);
     }
@@ -209,8 +209,13 @@ impl KeyMap {
         true
     }
 
-    /// Records the before-image of `key`, whose entry is in the slot `found`.
-    fn record_change(&mut self, key: &Key, found: Option<SlotNumber>) {
+    /// Records the before-image of `key`, whose entry is in the slot `found`. `after` is its new counter and value.
+    fn record_change(
+        &mut self,
+        key: &Key,
+        found: Option<SlotNumber>,
+        after: Option<(u64, &Value)>,
+    ) {
         let before = || {
             let slot = found?;
             Some(
@@ -219,10 +224,16 @@ impl KeyMap {
                     .with_deadline(self.deadlines.get(slot.index())),
             )
         };
-        self.undo_log
-            .record(key, || before().map(BeforeImage::from));
+        let undo = || {
+            let entry = before()?;
+            let is_same = |(counter, value): (_, &Value)| {
+                counter == entry.counter && value.as_bytes() == entry.value
+            };
+            Some(Undo::new(entry, after.is_some_and(is_same)))
+        };
+        self.undo_log.record(key, undo);
         if let Some((_, log)) = &mut self.backup {
-            log.record(key, || before().map(BeforeImage::from));
+            log.record(key, undo);
         }
         if !self.generations.is_empty() {
             self.generations.record(key, before());
@@ -234,7 +245,7 @@ impl KeyMap {
         let found = self.find(key);
         let before = found.map(|slot| self.slots.get(slot).with_deadline(deadline));
         if let Some((_, log)) = &mut self.backup {
-            log.record(key, || before.map(BeforeImage::from));
+            log.record(key, || before.map(|entry| Undo::new(entry, false)));
         }
     }
 
@@ -334,7 +345,7 @@ impl KeyMap {
 
     fn iter_undone<'a>(
         &'a self,
-        log: &'a UndoLog<Key, BeforeImage>,
+        log: &'a UndoLog<Key, Undo>,
         handle: &SnapshotHandle,
         after: Option<&Key>,
     ) -> Option<impl Iterator<Item = Entry<'a>>> {

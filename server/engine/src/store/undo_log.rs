@@ -14,9 +14,29 @@ use std::{
 };
 
 /// An entry whose memory is counted.
-pub(crate) trait MemorySize {
+pub(crate) trait MemorySize: Sized {
     /// The memory of the entry with its key, in bytes.
     fn bytes(&self) -> u64;
+
+    /// Whether this before-image leaves out parts that the current entry still has.
+    fn is_partial(&self) -> bool {
+        false
+    }
+
+    /// Adds the missing parts to a [partial](Self::is_partial) image, from the image of a `later` change.
+    fn complete(&mut self, _later: Self) {}
+}
+
+/// An entry as a snapshot shows it.
+pub(crate) trait Restore<'a, V>: Sized {
+    /// Builds the entry from its before-image `was`. An image may leave out the parts that the entry still has `now`.
+    fn restore(was: &'a V, now: Option<Self>) -> Self;
+}
+
+impl<'a, V> Restore<'a, V> for &'a V {
+    fn restore(was: &'a V, _: Option<Self>) -> Self {
+        was
+    }
 }
 
 /// The owner of a snapshot. Dropping the handle ends the snapshot.
@@ -81,13 +101,14 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
         self.0.as_ref().map_or(0, |images| images.bytes)
     }
 
-    /// Whether a change of `key` would add a before-image.
+    /// Whether a change of `key` would add a before-image, or complete one.
     pub(crate) fn would_record(&self, key: &K) -> bool {
         let images = self.0.as_ref();
         images.is_some_and(|images| {
             images.snapshot.strong_count() > 0
                 && !images.has_passed(key)
-                && !images.entries.contains_key(key)
+                && (images.entries.get(key))
+                    .is_none_or(|was| was.as_ref().is_some_and(V::is_partial))
         })
     }
 
@@ -97,21 +118,29 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
             None => {}
             Some(images) if images.snapshot.strong_count() == 0 => self.0 = None,
             Some(images) if images.has_passed(key) => {}
-            Some(images) => {
-                if let btree_map::Entry::Vacant(vacant) = images.entries.entry(key.clone()) {
-                    let was = vacant.insert(was());
-                    images.bytes += was.as_ref().map_or(0, V::bytes);
+            Some(images) => match images.entries.entry(key.clone()) {
+                btree_map::Entry::Vacant(vacant) => {
+                    images.bytes += vacant.insert(was()).as_ref().map_or(0, V::bytes);
                 }
-            }
+                btree_map::Entry::Occupied(earlier) => {
+                    if let Some(image) = earlier.into_mut().as_mut().filter(|it| it.is_partial()) {
+                        images.bytes -= image.bytes();
+                        image.complete(was().expect("the entry of a partial image exists"));
+                        images.bytes += image.bytes();
+                    }
+                }
+            },
         }
     }
 
     /// Notes that `key` has left the map, after the [record](Self::record) of that change. A key that has come and gone
-    /// needs no before-image.
+    /// needs no before-image. A partial image remains only if the change had no record, and is useless now.
     pub(crate) fn note_removal(&mut self, key: &K) {
         if let Some(images) = &mut self.0
-            && images.entries.get(key).is_some_and(Option::is_none)
+            && let Some(was) = images.entries.get(key)
+            && was.as_ref().is_none_or(V::is_partial)
         {
+            images.bytes -= was.as_ref().map_or(0, V::bytes);
             images.entries.remove(key);
         }
     }
@@ -120,7 +149,7 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
     /// yield the current entries after `after`, ordered by key, with the keys in the form that `borrow` gives them.
     /// Returns `None` if a newer snapshot
     /// has replaced this one.
-    pub(crate) fn iter_at_snapshot<'a, Q: Ord + ?Sized + 'a, T: From<&'a V>>(
+    pub(crate) fn iter_at_snapshot<'a, Q: Ord + ?Sized + 'a, T: Restore<'a, V>>(
         &'a self,
         handle: &SnapshotHandle,
         after: Option<&K>,
@@ -143,9 +172,9 @@ impl<K: Ord + Clone, V: MemorySize> UndoLog<K, V> {
                     return same;
                 }
                 let (key, was) = changed.next()?;
-                let _ = now.next_if(|(other, _)| *other == key);
+                let current = now.next_if(|(other, _)| *other == key);
                 if let Some(was) = was {
-                    return Some((key, was.into()));
+                    return Some((key, T::restore(was, current.map(|(_, entry)| entry))));
                 }
             }
         }))

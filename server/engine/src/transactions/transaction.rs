@@ -233,6 +233,17 @@ impl ValidTransaction {
         !self.operations.writes.is_empty() || self.predicates().is_some_and(changes)
     }
 
+    /// Whether the transaction may store a value.
+    pub fn sets_values(&self) -> bool {
+        self.operations.writes.iter().any(Mutation::sets_value)
+    }
+
+    /// Whether the transaction creates one key with a time to live or with a session.
+    pub fn creates_lock(&self) -> bool {
+        let has_session = self.predicates().is_some_and(|it| it.joins().count() > 0);
+        creates_lock(&self.operations, has_session)
+    }
+
     /// Whether the transaction returns more than the versions of its writes.
     pub fn has_results(&self) -> bool {
         let returns_ranges =
@@ -390,6 +401,14 @@ fn hash_number(hash: &mut Sha256, number: usize) {
 fn hash_bytes(hash: &mut Sha256, bytes: &[u8]) {
     hash_number(hash, bytes.len());
     hash.update(bytes);
+}
+
+/// See [`ValidTransaction::creates_lock`].
+pub(crate) fn creates_lock(operations: &TransactionOps, has_session: bool) -> bool {
+    let ([check], [write]) = (&operations.checks[..], &operations.writes[..]) else {
+        return false;
+    };
+    check.version.is_none() && check.key == *write.key() && (has_session || write.ttl().is_some())
 }
 
 #[cfg(test)]

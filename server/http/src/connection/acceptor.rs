@@ -9,7 +9,7 @@ use tokio::{
 };
 use tokio_util::either::Either;
 use tracing::{debug, warn};
-use trandb_database::ceiling::Pressure;
+use trandb_database::ceiling::Measure;
 use trandb_security::tls::HANDSHAKE_TIMEOUT;
 
 use super::{
@@ -19,7 +19,7 @@ use super::{
     probation::Probation,
     request_filter::RequestFilter,
     serve_connection,
-    shedding::{FEW_CONNECTIONS, Sheddable},
+    shedding::{self, FEW_CONNECTIONS, Sheddable},
     shutdown::ShutdownSignal,
     state::ConnectionState,
 };
@@ -77,6 +77,7 @@ impl<S: Service> Acceptor<S> {
                 if let Err(error) = stream.set_nodelay(true) {
                     debug!(%error, "cannot set TCP_NODELAY");
                 }
+                shedding::bound_kernel_buffer(&stream, self.settings.write_timeout);
                 if !self.serve(stream, peer, drain) {
                     debug!(%peer, "connection limit reached: only health requests are served");
                 }
@@ -105,7 +106,7 @@ impl<S: Service> Acceptor<S> {
             (self.app.clone(), self.settings.clone(), self.filter.clone());
         filter.client = Some(client);
         let (state, limits) = (ConnectionState::default(), self.http2_limits.clone());
-        let is_overfull = app.in_flight().ceiling().pressure() >= Pressure::Overfull;
+        let is_overfull = (app.in_flight().ceiling()).calls_for(Measure::CLOSE_CONNECTIONS);
         let overfull_permit =
             is_overfull.then(|| Arc::clone(&self.overfull_permits).try_acquire_owned());
         let has_memory = overfull_permit.as_ref().is_none_or(Result::is_ok);
@@ -168,7 +169,11 @@ async fn serve_socket<S: Service>(
         }
     };
     let is_http2 = handshake::is_http2(&stream);
-    let stream = Sheddable::new(stream, Arc::clone(app.in_flight().ceiling()));
+    let stream = Sheddable::new(
+        stream,
+        Arc::clone(app.in_flight().ceiling()),
+        handshake::reset_on_close,
+    );
     if is_http2 {
         let connection = Http2Connection {
             app,

@@ -23,6 +23,14 @@ pub(super) fn is_http2(stream: &MaybeTlsStream) -> bool {
     matches!(stream, Either::Right(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2"))
 }
 
+/// Makes the kernel drop the unsent bytes when the socket closes.
+pub(super) fn reset_on_close(stream: &MaybeTlsStream) {
+    let _ = match stream {
+        Either::Left(socket) => socket.set_zero_linger(),
+        Either::Right(tls) => tls.get_ref().0.set_zero_linger(),
+    };
+}
+
 /// Runs the handshake, if the client begins one.
 pub(super) async fn accept(
     stream: TcpStream,

@@ -35,7 +35,7 @@ use tokio::{
 };
 use tokio_io_timeout::TimeoutWriter;
 use tracing::info;
-use trandb_database::ceiling::Pressure;
+use trandb_database::ceiling::Measure;
 
 use self::{
     acceptor::Acceptor,
@@ -299,7 +299,12 @@ impl<S: Service> hyper::service::Service<Request<Incoming>> for ConnectionServic
         state.stop_awaiting_head();
         state.set_handling(true);
         // For an overfull server, the next round of closing would come too late.
-        if app.is_stopping() || app.in_flight().ceiling().pressure() >= Pressure::Overfull {
+        if app.is_stopping()
+            || app
+                .in_flight()
+                .ceiling()
+                .calls_for(Measure::CLOSE_CONNECTIONS)
+        {
             state.begin_close();
         }
         let (head, body) = request.into_parts();

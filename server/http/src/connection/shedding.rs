@@ -2,6 +2,9 @@
 //!
 //! A connection keeps the buffers that its requests have needed. So a server that is short of memory closes its
 //! connections as it would for a shutdown, and clients open new ones when they need them.
+//!
+//! The kernel's buffers count against a container's memory too, even after their socket is closed. So they take few
+//! unsent bytes, and a connection that closes while its client does not read is reset.
 
 use std::{
     io,
@@ -13,10 +16,11 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
     sync::watch,
     time::sleep,
 };
-use trandb_database::ceiling::{Ceiling, Pressure};
+use trandb_database::ceiling::{Ceiling, Measure};
 
 /// This many new connections are served at a time, whatever the pressure.
 pub const FEW_CONNECTIONS: usize = 64;
@@ -28,11 +32,25 @@ const CLOSE_INTERVAL: Duration = Duration::from_secs(1);
 /// whenever a read fills its 8 KiB, and keeps that size.
 const READ_BYTES_MAX: usize = 8 * 1024 - 1;
 
+/// Limits the unsent bytes in the kernel's buffer of `socket`, and the time for which a client may leave them there.
+#[cfg(target_os = "linux")]
+pub(super) fn bound_kernel_buffer(socket: &TcpStream, timeout: Duration) {
+    const UNSENT_BYTES_MAX: u32 = 64 * 1024;
+    // Some sandboxes lack these options.
+    let socket = socket2::SockRef::from(socket);
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    // The server's own timeout comes first. This one covers the bytes that remain after the close.
+    let _ = socket.set_tcp_user_timeout(Some(2 * timeout));
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn bound_kernel_buffer(_: &TcpStream, _: Duration) {}
+
 /// Tells all open connections to close after their requests, whenever the memory is short and they are many. Each
 /// connection holds a receiver of `drain`. Never returns.
 pub(super) async fn close_during_shortages(ceiling: &Ceiling, drain: &watch::Sender<()>) {
     loop {
-        ceiling.reached(Pressure::Refusing).await;
+        ceiling.wait_for(Measure::THIN_CONNECTIONS).await;
         if drain.receiver_count() >= FEW_CONNECTIONS {
             drain.send_replace(());
             sleep(CLOSE_INTERVAL).await;
@@ -49,14 +67,27 @@ pub(super) struct Sheddable<T> {
     ceiling: Arc<Ceiling>,
     /// Set while a write waits.
     critical: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Called if the socket is dropped after a write that had to wait.
+    reset: fn(&T),
+    is_stalled: bool,
+}
+
+impl<T> Drop for Sheddable<T> {
+    fn drop(&mut self) {
+        if self.is_stalled {
+            (self.reset)(&self.socket);
+        }
+    }
 }
 
 impl<T: Unpin> Sheddable<T> {
-    pub(super) fn new(socket: T, ceiling: Arc<Ceiling>) -> Self {
+    pub(super) fn new(socket: T, ceiling: Arc<Ceiling>, reset: fn(&T)) -> Self {
         Self {
             socket,
             ceiling,
             critical: None,
+            reset,
+            is_stalled: false,
         }
     }
 
@@ -65,8 +96,10 @@ impl<T: Unpin> Sheddable<T> {
         written: Poll<io::Result<usize>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        if written.is_pending() {
-            let reached = || Box::pin(self.ceiling.reached(Pressure::Critical)) as _;
+        self.is_stalled = written.is_pending();
+        if self.is_stalled {
+            let reached =
+                || Box::pin(self.ceiling.wait_for(Measure::RESET_STALLED_CONNECTIONS)) as _;
             ready!(self.critical.get_or_insert_with(reached).as_mut().poll(cx));
             self.critical = None;
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
@@ -82,7 +115,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for Sheddable<T> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.ceiling.pressure() == Pressure::Normal || buffer.remaining() <= READ_BYTES_MAX {
+        if !self.ceiling.calls_for(Measure::FREEZE_BUFFERS) || buffer.remaining() <= READ_BYTES_MAX
+        {
             return Pin::new(&mut self.socket).poll_read(cx, buffer);
         }
         let mut part = ReadBuf::new(buffer.initialize_unfilled_to(READ_BYTES_MAX));
@@ -130,6 +164,8 @@ mod tests {
     use futures_util::poll;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 
+    use trandb_database::ceiling::Pressure;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -155,7 +191,7 @@ mod tests {
     #[tokio::test]
     async fn reads_are_small_during_a_shortage() {
         let ceiling = Arc::new(Ceiling::at(1 << 30));
-        let mut socket = Sheddable::new(tokio::io::repeat(1), Arc::clone(&ceiling));
+        let mut socket = Sheddable::new(tokio::io::repeat(1), Arc::clone(&ceiling), |_| {});
         for (pressure, bytes) in [
             (Pressure::Normal, 60_000),
             (Pressure::Shedding, READ_BYTES_MAX),
@@ -168,7 +204,7 @@ mod tests {
     #[tokio::test]
     async fn critical_pressure_ends_only_a_waiting_write() {
         let (ceiling, (socket, _client)) = (Arc::new(Ceiling::at(1 << 30)), duplex(4));
-        let mut socket = Sheddable::new(socket, Arc::clone(&ceiling));
+        let mut socket = Sheddable::new(socket, Arc::clone(&ceiling), |_| {});
         ceiling.record(ceiling.threshold(Pressure::Critical));
         assert!(socket.write_all(b"fits").await.is_ok());
         ceiling.record(ceiling.threshold(Pressure::Overfull));

@@ -3,8 +3,8 @@
 //! A request holds one [`Permit`] from its first byte to the last byte of its response. The permit grows with the
 //! request's body, then by an [estimate](crate::results) of a large result, and is resized when the result is known.
 //! Estimates may fill half of the limit, and one read and one write are admitted beyond that. Small bodies have a
-//! reserve, so that a few large ones stop no other client. Large bodies, large results and the work on many keys must
-//! also fit below the memory [ceiling](trandb_database::ceiling).
+//! reserve, so that a few large ones stop no other client. The permit also holds the request's
+//! [bookings](trandb_database::ceiling::Booking): for its body, for the work on its keys, and for a large result.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use tokio::{
 use trandb_common::{Key, limits::TRANSACTION_BYTES_MAX};
 use trandb_database::{
     Database, Shards,
-    ceiling::{Booking, COPIES_PER_REQUEST, Ceiling, Pressure},
+    ceiling::{Booking, COPIES_PER_REQUEST, Ceiling, FLAT_CHARGE_BYTES, Measure},
     sync::AtomicU64,
 };
 use trandb_engine::ValidTransaction;
@@ -50,21 +50,8 @@ const RESERVE_DIVISOR: u64 = 2;
 /// A body is small up to this fraction of the limit.
 const SMALL_BODY_DIVISOR: u64 = 1024;
 
-/// An upload of up to this size needs no headroom, in bytes.
-const SMALL_UPLOAD_BYTES: u64 = 64 * 1024;
-
-/// The same under critical pressure.
-const CRITICAL_UPLOAD_BYTES: u64 = 2 * 1024;
-
-/// An upload of up to this size may use the margin like a result, in bytes. The largest transaction of deletes fits,
-/// unless its keys are escaped.
-const DELETES_UPLOAD_BYTES: u64 = 1280 * 1024;
-
 /// An upper bound of the memory that a running transaction takes for each of its keys, in bytes.
 const WORK_BYTES_PER_KEY: u64 = 1024;
-
-/// A transaction with up to this many keys needs no room for its work.
-const FEW_KEYS: usize = 4;
 
 /// The bytes in flight and their limit.
 #[derive(Debug)]
@@ -116,6 +103,7 @@ impl PageTurn {
 pub struct Permit {
     bytes: u64,
     in_reserve: u64,
+    body: Option<Booking>,
     /// Boxed because it is rare: it would enlarge the future of every request.
     large: Option<Box<Large>>,
     counter: Arc<InFlightBytes>,
@@ -127,7 +115,6 @@ struct Large {
     /// The part of the permit's bytes that is estimated.
     estimate: u64,
     spare: Option<OwnedSemaphorePermit>,
-    body: Option<Booking>,
     work: Option<Booking>,
     result: Option<Booking>,
 }
@@ -216,7 +203,7 @@ impl InFlightBytes {
             spare = spare => permit.large().spare = spare.ok(),
         }
         let mut booked = estimate.likely_bytes;
-        if self.ceiling.result_room() < GUESS_ROOM_BYTES_MIN {
+        if self.ceiling.room() < GUESS_ROOM_BYTES_MIN {
             let most = estimate.known_bytes + demand.range_bytes_max(database).await;
             booked = booked.max(most.min(TRANSACTION_BYTES_MAX as u64));
         }
@@ -235,21 +222,7 @@ impl InFlightBytes {
     }
 
     fn book_result(&self, bytes: u64) -> Option<Booking> {
-        Booking::for_result(&self.ceiling, bytes * COPIES_PER_REQUEST)
-    }
-
-    fn book_body(&self, bytes: u64) -> Result<Booking, NoRoom> {
-        if bytes <= DELETES_UPLOAD_BYTES {
-            return self.book_result(bytes).ok_or(NoRoom::Full);
-        }
-        let refusal = |fits_alone| {
-            if fits_alone {
-                NoRoom::Full
-            } else {
-                NoRoom::Ceiling
-            }
-        };
-        Booking::for_body(&self.ceiling, bytes * COPIES_PER_REQUEST).map_err(refusal)
+        self.ceiling.book(bytes * COPIES_PER_REQUEST)
     }
 
     /// The bytes in flight without the estimates.
@@ -289,10 +262,10 @@ impl InFlightBytes {
         are_led.then_some(()).ok_or(NoRoom::ShardDown)
     }
 
-    /// Reserves `bytes`, unless that exceeds the limit. 0 bytes always fit.
+    /// Reserves and books a body of `bytes`, unless it does not fit. 0 bytes always fit.
     pub fn try_acquire(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
         let mut permit = self.permit(0);
-        permit.try_grow(bytes).then_some(permit)
+        permit.grow_upload(bytes).ok().map(|()| permit)
     }
 
     /// Returns a permit for a request without a body.
@@ -310,6 +283,7 @@ impl InFlightBytes {
         Permit {
             bytes,
             in_reserve: 0,
+            body: None,
             large: None,
             counter: Arc::clone(self),
         }
@@ -333,7 +307,7 @@ impl InFlightBytes {
 
     /// Whether streams may add to the count. They get half of the limit, so that stalled ones cannot make writes fail.
     pub fn has_room_for_streams(&self) -> bool {
-        self.body_bytes() < self.limit / 2 && self.ceiling.pressure() < Pressure::Overfull
+        self.body_bytes() < self.limit / 2 && !self.ceiling.calls_for(Measure::STOP_STREAMS)
     }
 
     /// Waits for its turn and for room, and reserves a part of the page that a stream is about to read.
@@ -417,37 +391,40 @@ impl Permit {
             all.in_reserve
                 .fetch_sub(take(&mut self.in_reserve), Ordering::Relaxed);
         }
+        self.body = None;
         if let Some(large) = &mut self.large {
-            (large.body, large.work) = (None, None);
+            large.work = None;
             all.estimates
                 .fetch_sub(take(&mut large.estimate), Ordering::Relaxed);
-            if let Some(booking) = large.result.take() {
-                booking.settle(response_bytes);
+            if large.result.take().is_some() {
+                all.ceiling.record_response(response_bytes);
                 all.estimate_ended.notify_waiters();
             }
         }
     }
 
     /// Books the memory for the work on a transaction with this many `keys`, until its result is known. That is about ten
-    /// times the size of its body, if the values are small.
+    /// times the size of its body, if the values are small. The flat charge of the body covers the first keys.
     pub fn book_work(&mut self, keys: usize) -> Result<(), NoRoom> {
-        if keys > FEW_KEYS {
-            let bytes = keys as u64 * WORK_BYTES_PER_KEY;
-            let work = Booking::for_result(&self.counter.ceiling, bytes);
-            self.large().work = Some(work.ok_or(NoRoom::Full)?);
+        let bytes = (keys as u64 * WORK_BYTES_PER_KEY).saturating_sub(FLAT_CHARGE_BYTES);
+        if bytes > 0 {
+            self.large().work = Some(self.counter.ceiling.book(bytes).ok_or(NoRoom::Full)?);
         }
         Ok(())
     }
 
     /// Reserves `bytes` more for a request's body.
     pub(crate) fn grow_upload(&mut self, bytes: u64) -> Result<(), NoRoom> {
-        let size = self.bytes + self.in_reserve + bytes;
-        if size > CRITICAL_UPLOAD_BYTES && self.counter.ceiling.pressure() == Pressure::Critical {
-            return Err(NoRoom::Full);
-        }
-        if size > SMALL_UPLOAD_BYTES {
-            self.large().body = None;
-            self.large().body = Some(self.counter.book_body(size)?);
+        let (ceiling, size) = (&self.counter.ceiling, self.bytes + self.in_reserve + bytes);
+        self.body = None;
+        self.body = ceiling.book_request(size);
+        if self.body.is_none() {
+            let is_too_large = ceiling.is_too_near_for(size);
+            return Err(if is_too_large {
+                NoRoom::Ceiling
+            } else {
+                NoRoom::Full
+            });
         }
         self.try_grow(bytes).then_some(()).ok_or(NoRoom::Full)
     }

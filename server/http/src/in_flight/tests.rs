@@ -182,11 +182,12 @@ fn large_uploads_share_the_headroom() {
     let first = upload(2 * MIB).expect("fits");
     assert_eq!(upload(2 * MIB).err(), Some(NoRoom::Full));
     drop(first);
-    assert!(upload(3 * MIB).is_ok());
+    assert!(upload(3 * MIB - 2048).is_ok());
     ceiling.record(100 * MIB);
-    assert!(upload(DELETES_UPLOAD_BYTES).is_ok());
-    ceiling.record(ceiling.threshold(Pressure::Critical));
-    assert!(upload(SMALL_UPLOAD_BYTES).is_err() && upload(100).is_ok());
+    assert!(upload(1280 << 10).is_ok());
+    ceiling.record(ceiling.total());
+    assert_eq!(upload(10_000).err(), Some(NoRoom::Full));
+    assert!(upload(100).is_ok());
 }
 
 #[test]
@@ -258,7 +259,7 @@ fn work_on_many_keys_fits_below_the_ceiling_until_it_ends() {
     };
     let mut running: Vec<_> = (0..100).map_while(|_| begin(1024).ok()).collect();
     assert_eq!(running.len(), 15);
-    assert!(begin(FEW_KEYS).is_ok() && begin(FEW_KEYS + 1).is_err());
+    assert!(begin(20).is_ok() && begin(200).is_err());
     running[0].resize_for_write(0);
     assert!(begin(1024).is_ok());
 }

@@ -103,6 +103,9 @@ impl SnapshotTask {
                 })
                 .await;
             let Some(chunk) = chunk else {
+                if !cursor.is_finished() {
+                    return Err(SnapshotError::Cancelled);
+                }
                 return self.run_blocking(move || writer.finish()).await;
             };
             let write = move || writer.write_chunk(&chunk).map(|()| writer);

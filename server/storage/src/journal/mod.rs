@@ -2,7 +2,7 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -164,6 +164,12 @@ impl Journal {
             cause,
         })?);
         Ok(())
+    }
+
+    /// Sets the bytes that may wait in memory while their records are acknowledged. It matters only without
+    /// [`Fsync::Always`]. The default is 16 MiB.
+    pub fn limit_backlog(&self, bytes: u64) {
+        self.shared.backlog_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Reserves space for records of `bytes` in total, or returns `None` if no segment has it yet.

@@ -30,9 +30,6 @@ mod writer;
 use space::DataSize;
 use watchdog::Watchdog;
 
-/// Unless each record is synced, records are acknowledged while no more than this waits in memory.
-const BACKLOG_BYTES: u64 = 16 << 20;
-
 /// The child modules write the records (`writer`), care for the files (`allocator`), and notice
 /// a disk that is full (`space`), stalled (`watchdog`) or gone (`presence`).
 ///
@@ -53,6 +50,8 @@ pub(crate) struct Shared {
     allocations: Calls,
     watchdog: Mutex<Watchdog>,
 
+    /// Unless each record is synced, records are acknowledged while no more than this many bytes wait in memory.
+    pub(super) backlog_bytes: AtomicU64,
     /// Position after the last record appended.
     end: AtomicU64,
     /// Position after the last record written, durable or not.
@@ -146,6 +145,7 @@ impl Shared {
             full_is_logged: AtomicBool::new(false),
             data_size: OnceLock::new(),
             syncs: AtomicU64::new(0),
+            backlog_bytes: AtomicU64::new(16 << 20),
             last_snapshot: Mutex::new(Instant::now()),
             sync_until: AtomicU64::new(0),
             progress: watch::Sender::new(()),
@@ -245,11 +245,8 @@ impl Shared {
         match self.options.fsync {
             Fsync::Always => position <= self.durable(),
             Fsync::EverySecond | Fsync::Never => {
-                position
-                    <= self
-                        .written
-                        .load(Ordering::Acquire)
-                        .saturating_add(BACKLOG_BYTES)
+                let unwritten = position.saturating_sub(self.written.load(Ordering::Acquire));
+                unwritten <= self.backlog_bytes.load(Ordering::Relaxed)
             }
         }
     }

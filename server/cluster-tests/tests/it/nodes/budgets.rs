@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use tokio::{task::yield_now, time::sleep};
 use trandb_common::{
     KeyRange, TransactionId, Update,
@@ -12,11 +13,11 @@ use trandb_database::{
     transactions::{Committed, Error, TransactionSpec},
     watch::Selection,
 };
-use trandb_engine::{Mutation, TransactionOps, ValidTransaction};
-use trandb_storage::Fsync;
+use trandb_engine::{Mutation, Shard, TransactionOps, ValidTransaction};
+use trandb_storage::{Fsync, SnapshotError};
 
 use super::{
-    cluster::{Cluster, SHARD, after, key, large_text, put, value, within},
+    cluster::{Cluster, SHARD, after, key, large_text, put, read_rows, value, within},
     databases::{NodeDatabase, put_key},
 };
 use trandb_cluster::node::AdminError;
@@ -444,4 +445,49 @@ async fn resharding_is_refused_if_its_empty_replicas_do_not_fit() {
         "{refused:?}"
     );
     assert_eq!(cluster.reshard(0, 2).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn overwrites_are_booked_on_each_node_that_holds_them() {
+    let mut cluster = Cluster::new(3);
+    let ceilings = [(); 3].map(|()| Arc::new(Ceiling::at(64 << 20)));
+    for (machine, ceiling) in cluster.machines.iter_mut().zip(&ceilings) {
+        machine.config.settings.ceiling = Arc::clone(ceiling);
+    }
+    let (cluster, command) = (cluster.run().await, put("k", &"v".repeat(400_000)));
+    let overwrite = |at| cluster.router(at).execute(SHARD, &command, after(5));
+    assert!(overwrite(0).await.is_ok());
+    let leads = |at: &usize| cluster.router(*at).is_leader_of(SHARD);
+    let leader = (0..3).find(leads).expect("a leader");
+    let follower = (leader + 1) % 3;
+
+    ceilings[follower].record(ceilings[follower].bytes());
+    sleep(Duration::from_secs(2)).await;
+    let replies = join_all((0..30).map(|_| overwrite(leader))).await;
+    assert_eq!(replies.iter().flatten().count(), 4);
+    assert!(overwrite(follower).await.is_ok(), "the bookings have ended");
+
+    ceilings[leader].record(ceilings[leader].total());
+    assert!(overwrite(follower).await.is_err());
+    cluster.write(follower, "k", "small").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_snapshot_replaces_no_data() {
+    let mut cluster = Cluster::new(1).on_disks(Fsync::Always).run().await;
+    for number in 0..20 {
+        cluster.write(0, &number.to_string(), &large_text()).await;
+    }
+    let replica = cluster.node(0).probe(SHARD).expect("a replica");
+    let cancel = async {
+        yield_now().await;
+        replica.tamper(Shard::end_snapshot);
+    };
+    let (written, ()) = tokio::join!(biased; replica.write_snapshot(), cancel);
+    assert!(
+        matches!(written, Err(SnapshotError::Cancelled)),
+        "{written:?}"
+    );
+    cluster.crash(&[0]);
+    assert_eq!(read_rows(cluster.disk(0).clone()).len(), 20);
 }

@@ -1,6 +1,6 @@
 //! Deletions of ranges over several shards that arrive together.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -8,7 +8,10 @@ use trandb_common::{
     KeyRange,
     predicate::{Predicates, RangeDelete},
 };
-use trandb_database::transactions::{Error, TransactionSpec};
+use trandb_database::{
+    ceiling::Ceiling,
+    transactions::{Error, TransactionSpec},
+};
 use trandb_engine::{Mutation, ShardId, TransactionOps, ValidTransaction};
 
 use super::cluster::{Cluster, key, value};
@@ -23,9 +26,10 @@ fn spec(operations: TransactionOps, predicates: Predicates, timeout_ms: u64) -> 
 
 #[tokio::test(start_paused = true)]
 async fn large_deletions_take_turns() {
-    let cluster = Cluster::new(3)
-        .with_shards(3, 3)
-        .with(|config| config.memory_limit = 1 << 30);
+    let cluster = Cluster::new(3).with_shards(3, 3).with(|config| {
+        config.memory_limit = 1 << 30;
+        config.settings.ceiling = Arc::new(Ceiling::at(128 << 20));
+    });
     let cluster = cluster.run().await;
     let database = &cluster.database(0).await;
     for folder in 0..7 {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
-use trandb_database::{ceiling::Pressure, task};
+use trandb_database::{ceiling::Measure, task};
 
 use crate::group::{Role, StateMachine};
 
@@ -58,7 +58,7 @@ pub(super) async fn compact_log_when_due<S: StateMachine>(inner: Arc<Inner<S>>) 
             return;
         }
         // While many entries are still unapplied, every append signals that compaction is due.
-        let pause = if inner.log.ceiling().pressure() >= Pressure::Refusing {
+        let pause = if inner.log.ceiling().calls_for(Measure::HURRY_COMPACTION) {
             URGENT_COMPACTION_PAUSE
         } else {
             COMPACTION_PAUSE

@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
 };
 
@@ -108,8 +108,6 @@ struct Inner<S: StateMachine> {
     log_bytes_max: usize,
     state_machine: StateMachineStore<S>,
     proposals: ProposalBatcher,
-    /// The size of the proposed commands that have no reply yet, in bytes.
-    proposed_bytes: AtomicUsize,
     incoming_snapshot: Mutex<Option<IncomingSnapshot<S>>>,
     receive_failure: ReceiveFailure,
     own_replacement: OwnRequest,
@@ -279,7 +277,6 @@ impl<S: StateMachine> RaftGroup<S> {
             log_retain_bytes: settings.log_retain_bytes,
             log_bytes_max: settings.log_bytes_max,
             state_machine: machine,
-            proposed_bytes: AtomicUsize::new(0),
             incoming_snapshot: Mutex::new(None),
             receive_failure: ReceiveFailure::default(),
             own_replacement: OwnRequest::default(),

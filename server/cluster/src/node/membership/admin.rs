@@ -79,11 +79,11 @@ impl Admin {
             return AdminReply::Failed(AdminError::UnreachableShardCount(reachable));
         }
         let admission = &self.local_shards.admission;
-        let mut memory = admission.peer_memory.all();
+        let peers = admission.peer_memory.read().clone();
+        let mut memory: BTreeMap<_, _> = peers.iter().map(|(node, it)| (*node, it.usage)).collect();
         memory.insert(self.groups.node, admission.local_memory.usage());
         let own = admission.local_memory.budget.ceiling().headroom();
-        let headrooms = admission.peer_memory.headrooms.all();
-        let headroom = |node| headrooms.get(&node).map_or(own, |it| it.reported);
+        let headroom = |node| peers.get(&node).map_or(own, |it| it.headroom);
         let sizes = self.uneven_shard_bytes(&map);
         if let Some(error) = find_short_of_memory(&map, count, &memory, headroom, sizes) {
             return AdminReply::Failed(error);

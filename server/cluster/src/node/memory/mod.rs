@@ -1,6 +1,5 @@
 //! Memory of this node and of its peers.
 
-pub(super) mod headroom;
 pub(super) mod incoming_shards;
 
 use std::{
@@ -11,10 +10,9 @@ use std::{
     },
 };
 
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use trandb_database::{ceiling::Ceiling, memory::MemoryBudget};
 
-use self::headroom::Headrooms;
 use crate::{ids::NodeId, node_health::MemoryUsage};
 
 /// The memory of this node.
@@ -52,120 +50,60 @@ impl LocalMemory {
     }
 }
 
-/// The last reported memory of every peer.
-#[derive(Debug)]
-pub(crate) struct PeerMemory {
-    by_node: Mutex<BTreeMap<NodeId, MemoryUsage>>,
-    least_available: AtomicU64,
-    pub(crate) headrooms: Headrooms,
-    /// The peers whose budgets for outcomes are full.
-    full_outcomes: Mutex<BTreeSet<NodeId>>,
+/// The last report of every responsive peer.
+pub(crate) type PeerMemory = RwLock<BTreeMap<NodeId, PeerReport>>;
+
+/// The memory that a peer has reported. It does so once a second.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PeerReport {
+    pub(crate) usage: MemoryUsage,
+    /// The memory that is left below its ceiling, in bytes.
+    pub(crate) headroom: u64,
+    /// Whether its budget for outcomes is full.
+    pub(crate) has_full_outcomes: bool,
+    /// The data of this node before the report, in bytes.
+    pub(crate) stored_here: u64,
 }
 
-impl Default for PeerMemory {
-    fn default() -> Self {
-        Self {
-            by_node: Mutex::default(),
-            least_available: AtomicU64::new(u64::MAX),
-            headrooms: Headrooms::default(),
-            full_outcomes: Mutex::default(),
-        }
+impl PeerReport {
+    /// Estimates the headroom for the moment at which this node holds `stored` bytes. Clients can write more than the
+    /// headroom between two reports, so the peer's data is assumed to have grown as much as that of this node.
+    pub(crate) fn headroom_at(&self, stored: u64) -> u64 {
+        let growth = stored.saturating_sub(self.stored_here);
+        self.headroom.saturating_sub(growth)
     }
 }
 
-impl PeerMemory {
-    /// Records one round of probes: each peer, and its memory if it answered. The last report of an
-    /// unresponsive peer counts until the peer is a suspect.
-    pub(crate) fn update(
-        &self,
-        reports: impl Iterator<Item = (NodeId, Option<MemoryUsage>)>,
-        suspects: &BTreeSet<NodeId>,
-    ) {
-        let mut all = self.by_node.lock();
-        let before = std::mem::take(&mut *all);
-        all.extend(reports.filter_map(|(node, report)| {
-            let earlier = before.get(&node).filter(|_| !suspects.contains(&node));
-            Some((node, report.or(earlier.copied())?))
-        }));
-        let least = all.values().map(|memory| memory.available()).min();
-        let least = least.unwrap_or(u64::MAX);
-        self.least_available.store(least, Ordering::Relaxed);
-    }
-
-    /// Returns the memory of a peer that lacks `growth` bytes, among those that satisfy `is_voter`.
-    pub(crate) fn find_full(
-        &self,
-        growth: u64,
-        is_voter: impl Fn(NodeId) -> bool,
-    ) -> Option<MemoryUsage> {
-        let all = self.by_node.lock();
-        let mut full = all.iter().filter(|(_, memory)| growth > memory.available());
-        full.find_map(|(node, memory)| is_voter(*node).then_some(*memory))
-    }
-
-    /// Records the peers whose budgets for outcomes were full in the last round of probes.
-    pub(crate) fn set_full_outcomes(&self, peers: BTreeSet<NodeId>) {
-        *self.full_outcomes.lock() = peers;
-    }
-
-    /// Returns the memory of a peer whose budget for outcomes is full, among those that satisfy `is_voter`.
-    pub(crate) fn find_full_outcomes(
-        &self,
-        is_voter: impl Fn(NodeId) -> bool,
-    ) -> Option<MemoryUsage> {
-        let peer = self
-            .full_outcomes
-            .lock()
-            .iter()
-            .copied()
-            .find(|peer| is_voter(*peer))?;
-        self.all().get(&peer).copied()
-    }
-
-    /// The last reports of the peers that answer.
-    pub(crate) fn all(&self) -> BTreeMap<NodeId, MemoryUsage> {
-        self.by_node.lock().clone()
-    }
-
-    /// The smallest free memory of any peer. Most commands need no more than this check.
-    pub(crate) fn least_available(&self) -> u64 {
-        self.least_available.load(Ordering::Relaxed)
-    }
+/// Records one round of probes: each peer, with its report if it has answered. The last report of an unresponsive peer
+/// counts until the peer is a suspect.
+pub(crate) fn record_round<R>(
+    all: &mut BTreeMap<NodeId, R>,
+    reports: impl Iterator<Item = (NodeId, Option<R>)>,
+    suspects: &BTreeSet<NodeId>,
+) {
+    let mut earlier = std::mem::take(all);
+    earlier.retain(|node, _| !suspects.contains(node));
+    all.extend(
+        reports.filter_map(|(node, report)| Some((node, report.or(earlier.remove(&node))?))),
+    );
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const FULL: MemoryUsage = MemoryUsage {
-        limit: 100,
-        used: 120,
-    };
-    const HALF_FULL: MemoryUsage = MemoryUsage {
-        limit: 100,
-        used: 50,
-    };
-
     #[test]
-    fn fullest_responsive_voter_limits_writes() {
-        let peers = PeerMemory::default();
-        let update = |reports: [(u64, Option<MemoryUsage>); 2], suspects: &[u64]| {
+    fn report_of_a_silent_peer_counts_until_it_is_a_suspect() {
+        let mut all = BTreeMap::new();
+        let mut round = |reports: [(u64, Option<char>); 2], suspects: &[u64]| {
             let reports = reports.map(|(node, report)| (NodeId(node), report));
             let suspects = suspects.iter().copied().map(NodeId).collect();
-            peers.update(reports.into_iter(), &suspects);
-            peers.least_available()
+            record_round(&mut all, reports.into_iter(), &suspects);
+            all.values().collect::<String>()
         };
-        let any = |_| true;
-        assert_eq!(peers.find_full(u64::MAX, any), None, "no reports yet");
-        assert_eq!(update([(2, Some(HALF_FULL)), (3, Some(FULL))], &[]), 0);
-        assert_eq!(peers.find_full(1, any), Some(FULL));
-        assert_eq!(peers.find_full(0, any), None);
-        let except_3 = |node| node != NodeId(3);
-        assert_eq!(peers.find_full(50, except_3), None);
-        assert_eq!(peers.find_full(51, except_3), Some(HALF_FULL));
-        let late = [(2, Some(HALF_FULL)), (3, None)];
-        assert_eq!(update(late, &[]), 0, "a single response may be late");
-        assert_eq!(update(late, &[3]), 50);
-        assert_eq!(update([(2, Some(HALF_FULL)), (4, None)], &[]), 50);
+        assert_eq!(round([(2, Some('a')), (3, Some('b'))], &[]), "ab");
+        assert_eq!(round([(2, Some('c')), (3, None)], &[]), "cb");
+        assert_eq!(round([(2, None), (3, None)], &[3]), "c");
+        assert_eq!(round([(3, Some('d')), (4, None)], &[]), "d");
     }
 }

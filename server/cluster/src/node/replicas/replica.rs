@@ -305,6 +305,10 @@ impl StateMachine for Replica {
         self.track_memory(|shard| shard.next_chunk(snapshot, bytes))
     }
 
+    fn is_cancelled(ended: &SnapshotCursor) -> bool {
+        !ended.is_finished()
+    }
+
     fn begin_restore(&self) -> ReplicaRestorer {
         let budget = self
             .context

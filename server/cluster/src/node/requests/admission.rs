@@ -3,23 +3,21 @@
 //! A follower cannot refuse what its leader has replicated. So the leader refuses a write if any
 //! voter of the shard lacks the memory for it: a voter may hold more shards than the leader, or
 //! have a lower limit. The leader learns the free memory of its peers once a second, so writes in
-//! between may still exceed a peer's memory limit, but not its [headroom](crate::node::health::headroom). Unresponsive peers do not block writes.
+//! between may still exceed a peer's memory limit, but not its [headroom](crate::node::memory::PeerReport::headroom_at).
+//! Unresponsive peers do not block writes.
 
-use std::{collections::BTreeSet, num::NonZeroU16, sync::Arc};
+use std::{collections::BTreeSet, iter, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
-use trandb_database::{
-    ceiling::COPIES_PER_REQUEST, log_space::reserve_divisor, memory::MemoryReport,
-};
+use trandb_database::{ceiling::Booking, log_space::reserve_divisor, memory::MemoryReport};
 use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
 use crate::{
     group::{Group as _, RaftGroup, Role, StateMachine as _},
     ids::NodeId,
-    limits::FORWARD_WINDOW_FROM_BYTES,
     node::{
-        memory::{LocalMemory, PeerMemory, headroom::Headroom},
+        memory::{LocalMemory, PeerMemory},
         messages::request_error::{RequestError, RouteError},
         replicas::replica::Replica,
     },
@@ -55,18 +53,23 @@ impl AdmissionControl {
             .map(Some)
     }
 
-    /// Returns the room that all voters have for the records of the next command of a shard, which is one of `shards`.
-    pub(crate) fn outcome_room(&self, group: &RaftGroup<Replica>, shards: NonZeroU16) -> NodeRoom {
+    /// Returns the room that all voters have for the records of `command`, at a shard that is one of `shards`.
+    pub(crate) fn outcome_room(
+        &self,
+        group: &RaftGroup<Replica>,
+        command: &Command,
+        shards: NonZeroU16,
+    ) -> NodeRoom {
         let own = group.read_with(|replica| replica.shard().memory_use().outcomes);
-        let mut room = self.local_memory.budget.report().outcome_room(own, shards);
-        let is_voter = |node| group.status().membership.is_voter(node);
-        if let Some(MemoryUsage { limit, used }) = self.peer_memory.find_full_outcomes(is_voter) {
-            let mut peer = MemoryReport {
-                limit,
-                ..MemoryReport::default()
-            };
-            (peer.used.stored, peer.used.outcomes) = (used, peer.outcomes_max().max(own));
-            room.retained = room.retained.min(peer.outcome_room(own, shards).retained);
+        let mut room = (self.local_memory.budget.report()).outcome_room(command, own, shards);
+        for (node, report) in &*self.peer_memory.read() {
+            if report.has_full_outcomes && group.status().membership.is_voter(*node) {
+                let mut peer = MemoryReport::default();
+                (peer.limit, peer.used.stored) = (report.usage.limit, report.usage.used);
+                peer.used.outcomes = peer.outcomes_max().max(own);
+                room.retained =
+                    (room.retained).min(peer.outcome_room(command, own, shards).retained);
+            }
         }
         room
     }
@@ -76,57 +79,50 @@ impl AdmissionControl {
         self.full_disks.borrow().iter().any(is_voter)
     }
 
-    /// Checks that every voter of a shard has the memory for `command`.
-    pub(crate) fn check(
+    /// Checks that every voter of a shard has the memory for `command`, and books its copies at the followers.
+    pub(crate) fn book(
         &self,
         group: &RaftGroup<Replica>,
         command: &Command,
-    ) -> Result<(), RouteError> {
-        let local = self.local_memory.usage();
-        let available = local.available().min(self.peer_memory.least_available());
-        let (stored, copies) = (self.local_memory.stored(), copy_bytes(command));
-        let own_headroom = self.local_memory.budget.ceiling().headroom();
-        let headroom = own_headroom.min(self.peer_memory.headrooms.least().left(stored));
-        let fits = |growth: u64| growth <= available && growth.max(copies) <= headroom;
-        // The exact growth takes a lookup, so an upper bound comes first.
-        if fits(Shard::growth_max(command)) {
-            return Ok(());
-        }
-        let growth = group.read_with(|replica| replica.shard().growth(command));
-        if fits(growth) {
-            return Ok(());
-        }
-        let status = group.status();
-        let is_voter = |node| status.membership.is_voter(node);
-        let is_short = |(node, headroom): (NodeId, Headroom)| {
-            is_voter(node) && growth.max(copies) > headroom.left(stored)
-        };
-        let full = (growth > local.available()).then_some(local);
-        let error = match full.or_else(|| self.peer_memory.find_full(growth, is_voter)) {
-            Some(MemoryUsage { limit, used }) => RequestError::MemoryFull { limit, used },
-            // Other requests may end, and the next reports may show more room.
-            None if copies > own_headroom
-                || self.peer_memory.headrooms.all().into_iter().any(is_short) =>
-            {
-                RequestError::Overloaded
-            }
-            None => return Ok(()),
-        };
-        // Only the leader knows the current voters.
-        if status.role != Role::Leader {
-            return Err(RouteError::NotLeader(group.leader()));
-        }
-        Err(RouteError::Failed(error))
+    ) -> Result<Booking, RouteError> {
+        // The exact growth and the voters take lookups, so upper bounds come first.
+        let upper_bound = self.book_at(|_| true, command, Shard::growth_max(command), 0);
+        upper_bound.or_else(|_| {
+            let status = group.status();
+            let growth = group.read_with(|replica| replica.shard().growth(command));
+            let excess = self.local_memory.budget.excess_for(command);
+            let is_voter = |node| status.membership.is_voter(node);
+            let booked = self.book_at(is_voter, command, growth, excess);
+            // Only the leader knows the current voters.
+            booked.map_err(|error| match status.role {
+                Role::Leader => RouteError::Failed(error),
+                _ => RouteError::NotLeader(group.leader()),
+            })
+        })
     }
-}
 
-/// The memory that each voter needs while it replicates `command`, in bytes. The margin covers small commands,
-/// and those without values, so that deletes go on.
-fn copy_bytes(command: &Command) -> u64 {
-    match Shard::command_bytes(command) {
-        bytes @ FORWARD_WINDOW_FROM_BYTES.. if Shard::writes_values(command) => {
-            bytes as u64 * COPIES_PER_REQUEST
+    fn book_at(
+        &self,
+        is_voter: impl Fn(NodeId) -> bool,
+        command: &Command,
+        growth: u64,
+        excess: u64,
+    ) -> Result<Booking, RequestError> {
+        let (peers, stored) = (self.peer_memory.read(), self.local_memory.stored());
+        let voters = || peers.iter().filter(|(node, _)| is_voter(**node));
+        let mut usages =
+            iter::once(self.local_memory.usage()).chain(voters().map(|(_, it)| it.usage));
+        let is_short =
+            |it: &MemoryUsage| growth > it.limit.saturating_add(excess).saturating_sub(it.used);
+        if let Some(MemoryUsage { limit, used }) = usages.find(is_short) {
+            return Err(RequestError::MemoryFull { limit, used });
         }
-        _ => 0,
+        let headrooms = voters().map(|(_, peer)| peer.headroom_at(stored));
+        let headroom = headrooms.min().unwrap_or(u64::MAX);
+        let ceiling = self.local_memory.budget.ceiling();
+        let booking = ceiling.book_for_followers(Shard::command_bytes(command) as u64, headroom);
+        let fits = growth <= headroom.min(ceiling.headroom());
+        // Other requests may end, and the next reports may show more room.
+        booking.filter(|_| fits).ok_or(RequestError::Overloaded)
     }
 }

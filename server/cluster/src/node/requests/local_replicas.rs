@@ -232,7 +232,7 @@ impl LocalReplicas {
             // This node may never reply. The next leader can.
             return Err(RouteError::NotLeader(None));
         }
-        self.admission.check(group, command)?;
+        let _booking = self.admission.book(group, command)?;
         let space = timeout_at(deadline, self.admission.reserve_disk(group, command)).await;
         let space = space.map_err(|_| RouteError::Failed(RequestError::Unavailable))?;
         let _space = space.map_err(|_| RouteError::Failed(RequestError::DiskFull))?;
@@ -253,7 +253,7 @@ impl LocalReplicas {
     ) -> Result<Command, ReadError> {
         let room = command.needs_account().then(|| {
             let shards = self.groups.layout.get().count();
-            Annotation::Room(self.admission.outcome_room(group, shards))
+            Annotation::Room(self.admission.outcome_room(group, &command, shards))
         });
         let log_end = group.read_with(|replica| replica.shard().change_log_end());
         let stamp = log_end.map(|end| {

@@ -28,6 +28,7 @@ use crate::{
             liveness,
         },
         membership::{departures, eviction::suggests_eviction, handover, upgrade},
+        memory::{PeerReport, record_round},
         messages::bootstrap_client::member_health,
         replicas::groups::Groups,
     },
@@ -172,22 +173,17 @@ impl Context {
         detector.record_round(now, answered);
         let suspects = detector.suspects();
         self.health.suspects.send_replace(suspects.clone());
-        let memory = health().map(|(node, health)| (node, health.map(|health| health.memory)));
-        self.peer_memory.update(memory, &suspects);
-        let headroom = |probe: &Probe| Some((probe.to.node, probe.report.as_ref()?.headroom?));
-        let headrooms = probes.iter().filter_map(headroom);
-        let is_late =
-            |node| !suspects.contains(&node) && probes.iter().any(|probe| probe.to.node == node);
-        self.peer_memory
-            .headrooms
-            .update(headrooms, stored, is_late);
-        let has_full_outcomes = |probe: &&Probe| {
+        let memory = |probe: &Probe| {
             let report = probe.report.as_ref();
-            report.is_some_and(|report| report.obstacles.has_full_outcomes)
+            probe.own_health().map(|health| PeerReport {
+                usage: health.memory,
+                headroom: report.and_then(|it| it.headroom).unwrap_or(u64::MAX),
+                has_full_outcomes: report.is_some_and(|it| it.obstacles.has_full_outcomes),
+                stored_here: stored,
+            })
         };
-        let full = probes.iter().filter(has_full_outcomes);
-        self.peer_memory
-            .set_full_outcomes(full.map(|probe| probe.to.node).collect());
+        let reports = probes.iter().map(|probe| (probe.to.node, memory(probe)));
+        record_round(&mut self.peer_memory.write(), reports, &suspects);
         self.health.release_reservations(&self.groups);
         // The full disk of a removed node does not refuse the writes of its shards.
         let members = self.groups.map(ClusterMap::node_ids);

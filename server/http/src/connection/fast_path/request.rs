@@ -6,7 +6,7 @@ use httparse::{Header, Status};
 use trandb_common::{
     Key, Mutation, TransactionId, Ttl, Update, Value, mutation::parse_integer, path,
 };
-use trandb_database::{Shards as _, Written, ceiling::Pressure};
+use trandb_database::{Shards as _, Written, ceiling::Measure};
 use trandb_engine::Reply;
 use trandb_security::{Principal, Right, Share, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
@@ -288,6 +288,7 @@ fn character_classes(segment: &str) -> u8 {
 
 /// The result of a simple request.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation")]
 pub(super) enum Handled {
     /// Nothing was done.
     No,
@@ -366,7 +367,11 @@ impl SimpleRequest<'_> {
             .access()
             .unmetered_key_user(tokens, self.authorization)?;
         // The regular path closes the connections of an overfull server.
-        if app.in_flight().ceiling().pressure() >= Pressure::Overfull {
+        if app
+            .in_flight()
+            .ceiling()
+            .calls_for(Measure::CLOSE_CONNECTIONS)
+        {
             return None;
         }
         let mut permit = app.in_flight().empty_permit();

@@ -1,5 +1,8 @@
 //! Records and backlogs that a server must not accept.
 
+use trandb_database::ceiling::Ceiling;
+use trandb_storage::SnapshotError;
+
 use super::*;
 
 #[tokio::test]
@@ -58,4 +61,33 @@ fn directory_of_a_node_is_refused() {
     drop(directory);
     let error = Server::open(&disk, Fsync::Always).err().expect("refused");
     assert!(error.to_string().contains("belongs to a cluster node"));
+}
+
+#[tokio::test]
+async fn cancelled_snapshot_replaces_no_data() {
+    let disk = SimulatedDisk::new(1);
+    let (ceiling, here) = (Arc::new(Ceiling::at(1 << 30)), ShardId(0));
+    let opened = open_shards(&disk, Fsync::Always, EPOCH).expect("a working disk");
+    let journal = Arc::clone(opened.log().journal());
+    let memory = Arc::new(MemoryBudget::under(Arc::clone(&ceiling), 1 << 30));
+    let (shards, snapshots) = LocalShards::with_log(opened, memory);
+    let server = Server {
+        shards,
+        snapshots,
+        journal,
+    };
+    server.send(here, &put(&key_at(0, 0), "old"));
+    server.sync();
+    ceiling.record(ceiling.total());
+    let mut written = spawn(server.snapshots.write_snapshot(StreamId(0)));
+    assert_pending!(written.poll());
+    let (key, condition) = (key_at(0, 0), Condition::default());
+    server.send(here, &Command::Delete { key, condition });
+    server.sync();
+    assert_eq!(server.shard(0).snapshot_bytes(), 0);
+    assert!(matches!(written.await, Err(SnapshotError::Cancelled)));
+    let before = digest(server.shard(0));
+    drop(server);
+    disk.crash();
+    assert_eq!(digest(Server::start(&disk, Fsync::Always).shard(0)), before);
 }

@@ -14,7 +14,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep},
 };
-use trandb_database::{ceiling::Pressure, task::run_blocking};
+use trandb_database::{ceiling::Measure, task::run_blocking};
 
 use super::snapshot_permits::SnapshotPermit;
 use crate::{
@@ -245,7 +245,7 @@ pub(super) async fn add_chunk<S: StateMachine>(
             tracing::info!(group = %inner.group, "a copy does not fit beside this replica, which asks to be replaced");
             ChunkResponse::LacksMemory
         }
-        Ok(None) if inner.log.ceiling().pressure() == Pressure::Critical => {
+        Ok(None) if inner.log.ceiling().calls_for(Measure::DROP_INCOMING_COPIES) => {
             note_failure(
                 inner,
                 "the copy does not fit below the memory ceiling".to_owned(),

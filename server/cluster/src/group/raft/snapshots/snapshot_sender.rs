@@ -133,7 +133,10 @@ impl<T: Transport> ReplicaClient<T> {
                 }
             }
         }
-        Err(NetworkError::from_string("the state was replaced during the snapshot").into())
+        Err(
+            NetworkError::from_string("the snapshot was cancelled, or its state was replaced")
+                .into(),
+        )
     }
 }
 

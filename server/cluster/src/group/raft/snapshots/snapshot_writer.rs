@@ -41,6 +41,7 @@ impl<S: StateMachine> Inner<S> {
             });
             let chunk = match next {
                 Ok(Some(chunk)) => chunk,
+                Ok(None) if S::is_cancelled(&cursor) => return Err(SnapshotError::Cancelled),
                 Ok(None) => return file.finish().await.map(|_| true),
                 Err(_) => break,
             };

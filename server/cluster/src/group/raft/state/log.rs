@@ -220,6 +220,11 @@ impl Log {
         wanted.min(share - COMPACTION_BYTES_MAX.min(share / 2))
     }
 
+    /// See [`LogShare::is_exhausted`].
+    pub(in crate::group::raft) fn has_exhausted_its_share(&self) -> bool {
+        self.0.share.is_exhausted()
+    }
+
     /// Signals a compaction if the log has outgrown its share.
     pub(in crate::group::raft) fn check_size(&self) {
         self.note_size(self.lock().bytes);

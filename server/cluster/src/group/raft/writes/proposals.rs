@@ -1,9 +1,6 @@
 //! Admission and proposal of commands.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::Arc;
 
 use openraft::errors::ClientWriteError;
 use tokio::time::{Instant, timeout_at};
@@ -14,7 +11,7 @@ use crate::{
         ProposeError, StateMachine,
         raft::{Inner, leader_address, types::Proposal},
     },
-    limits::{COMMAND_BYTES_MAX, PENDING_PROPOSAL_BYTES_MAX},
+    limits::COMMAND_BYTES_MAX,
 };
 
 impl<S: StateMachine> Inner<S> {
@@ -28,11 +25,9 @@ impl<S: StateMachine> Inner<S> {
         if bytes > COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge { bytes });
         }
-        if self.is_log_full(bytes) {
+        if self.is_log_full(bytes) || self.log.has_exhausted_its_share() {
             return Err(ProposeError::Overloaded);
         }
-        let reservation = ProposalReservation::try_reserve(&self.proposed_bytes, bytes);
-        let _reservation = reservation.ok_or(ProposeError::Overloaded)?;
         let traced_since = trandb_trace::is_recording().then(Instant::now);
         let written = timeout_at(deadline, self.proposals.write(proposal)).await;
         match written {
@@ -61,27 +56,5 @@ impl<S: StateMachine> Inner<S> {
     fn is_log_full(&self, bytes: usize) -> bool {
         let excess = (self.log.bytes() + bytes).saturating_sub(self.log_bytes_max);
         excess > 0 && (excess > self.extra_log_bytes() || !self.status().leader_is_active)
-    }
-}
-
-/// Counts a command's bytes until its proposer has a reply: a command takes memory even before it
-/// enters the log.
-struct ProposalReservation<'a> {
-    total: &'a AtomicUsize,
-    bytes: usize,
-}
-
-impl<'a> ProposalReservation<'a> {
-    /// Returns `None` if too many commands are waiting already.
-    fn try_reserve(total: &'a AtomicUsize, bytes: usize) -> Option<Self> {
-        let before = total.fetch_add(bytes, Ordering::Relaxed);
-        let reservation = Self { total, bytes };
-        (before + bytes <= PENDING_PROPOSAL_BYTES_MAX).then_some(reservation)
-    }
-}
-
-impl Drop for ProposalReservation<'_> {
-    fn drop(&mut self) {
-        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }

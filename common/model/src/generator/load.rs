@@ -1,0 +1,134 @@
+//! Loads: programs that repeat a few kinds of calls on many keys, in sizes that matter to a server's memory.
+//!
+//! No judge follows their replies. The memory suite checks that the server survives them.
+
+use bytes::Bytes;
+
+use super::{Choices, Chore, Feature, Generator, Load, Program, Style, calls::draw_kind};
+use crate::api::{Call, Key, Range, Transaction, Ttl, Update, Write};
+
+const CHORES: [Chore; 8] = {
+    use Chore::{Append, Delete, Put, Renew};
+    [Put, Put, Put, Renew, Renew, Renew, Append, Delete]
+};
+
+/// With its checks and reads, a transaction of the greatest width has just the most operations that are legal.
+const WIDTHS: [usize; 5] = [1, 10, 100, 680, 680];
+const VALUE_BYTES: [usize; 7] = [100, 4_000, 60_000, 400_000, 400_000, 1_200_000, 4 << 20];
+const CLIENTS: [usize; 5] = [4, 16, 100, 300, 300];
+
+/// The values of the largest transaction, and those of all clients together, in bytes.
+const TRANSACTION_BYTES_MAX: usize = 15 << 20;
+const ALL_BYTES_MAX: usize = 256 << 20;
+
+/// The keys of one read, in bytes. They must fit into a URL.
+const READ_KEY_BYTES_MAX: usize = 48 << 10;
+
+impl Program {
+    /// Draws a load on some of the `stored` keys. Most loads add no data.
+    pub fn draw_load(choices: &mut Choices, stored: Load) -> Self {
+        let chore = (!choices.one_in(3)).then(|| *choices.pick(&CHORES));
+        let (keys, value_bytes) = if matches!(chore, Some(Chore::Renew | Chore::Delete)) {
+            (stored.keys, 0)
+        } else {
+            let keys = *choices.pick(&[10, 10, 1_000, usize::MAX]);
+            let other_bytes = *choices.pick(&VALUE_BYTES);
+            let value_bytes = *choices.pick(&[stored.value_bytes, other_bytes]);
+            (stored.keys.min(keys), value_bytes)
+        };
+        let entry_bytes = stored.key_bytes + value_bytes;
+        let width = (*choices.pick(&WIDTHS))
+            .min(keys)
+            .min(TRANSACTION_BYTES_MAX / entry_bytes);
+        let is_on = |feature: &Feature| match feature {
+            Feature::Expiry => true,
+            // These would refuse most calls, or be slow. A backup runs beside the load instead.
+            Feature::Rights | Feature::Claims | Feature::Mistakes | Feature::Backups => false,
+            _ => choices.one_in(2),
+        };
+        let features = Feature::ALL.into_iter().filter(is_on).collect();
+        let mut style = Style::draw(choices);
+        style.favourites =
+            (0..=choices.below(3)).fold(0, |all, _| all | 1 << draw_kind(choices, &features));
+        Self {
+            features,
+            clients: (*choices.pick(&CLIENTS)).min(ALL_BYTES_MAX / (width * entry_bytes)),
+            style: Some(style),
+            partitions: Vec::new(),
+            load: Some(Load {
+                keys,
+                value_bytes,
+                width,
+                chore,
+                ..stored
+            }),
+            ..Self::draw(choices)
+        }
+    }
+}
+
+impl Load {
+    fn key(&self, number: usize) -> Key {
+        let key = format!("{}{number:08}", self.prefix);
+        format!("{key:k<0$}", self.key_bytes)
+    }
+
+    pub(super) fn value(&self) -> Bytes {
+        static LETTERS: std::sync::LazyLock<Vec<u8>> =
+            std::sync::LazyLock::new(|| vec![b'v'; 4 << 20]);
+        Bytes::from_static(&LETTERS[..self.value_bytes])
+    }
+}
+
+impl Generator {
+    /// The next call of the load's chore, if the program has one.
+    pub(super) fn chore(&mut self) -> Option<Call> {
+        let load = self.program.load.as_ref()?;
+        let (chore, value) = (load.chore?, load.value());
+        let ttl = Ttl {
+            seconds: 900,
+            is_held: false,
+        };
+        let write = |key| match chore {
+            Chore::Put => Write::Put(key, value.clone(), None, None),
+            Chore::Renew => Write::SetTtl(key, Some(ttl)),
+            Chore::Append => Write::Update(key, Update::Append(value.clone()), None, None),
+            Chore::Delete => Write::Delete(key),
+        };
+        let transaction = Transaction {
+            writes: self.keys_of_load(10)?.into_iter().map(write).collect(),
+            id: self.id(),
+            ..Transaction::default()
+        };
+        Some(match transaction.writes.len() {
+            1 => Call::Write(transaction),
+            _ => Call::Commit(transaction),
+        })
+    }
+
+    /// Up to `most` keys for one read.
+    pub(super) fn keys_of_read(&mut self, most: usize) -> Vec<Key> {
+        let mut keys = self.distinct_keys(most);
+        keys.truncate(READ_KEY_BYTES_MAX / (keys[0].len() + 16));
+        keys
+    }
+
+    /// Consecutive keys of the load, if the program is one: `tenths` of its width, and at least one.
+    pub(super) fn keys_of_load(&mut self, tenths: usize) -> Option<Vec<Key>> {
+        let load = self.program.load.as_ref()?;
+        let (first, count) = (self.choices.below(load.keys), load.width * tenths / 10);
+        let numbers = first..first + count.max(1);
+        Some(numbers.map(|number| load.key(number % load.keys)).collect())
+    }
+
+    /// A range of the load, if the program is one. It has up to ten times the keys of a transaction.
+    pub(super) fn range_of_load(&mut self, prefix: &str) -> Option<Range> {
+        let load = self.program.load.as_ref()?;
+        let first = self.choices.below(load.keys);
+        Some(Range {
+            start: Some(load.key(first)),
+            end: Some(load.key(first + 1 + self.choices.below(10 * load.width))),
+            ..Range::prefix(prefix)
+        })
+    }
+}
