@@ -4,8 +4,8 @@
 //! frame    length u32, big endian | header | body      length excludes itself
 //! ```
 //!
-//! The header is an enum in [postcard]'s format, the body is the rest of the frame. A frame has at
-//! most [`FRAME_BYTES_MAX`] bytes. A longer message is split into fragments, each in a frame of its
+//! The header is a [`Message`] in [postcard]'s format, the body is the rest of the frame. A frame has
+//! at most [`FRAME_BYTES_MAX`] bytes. A longer message is split into fragments, each in a frame of its
 //! own, so that short messages can be sent in between. Fragments of different messages are never
 //! interleaved within one direction of a connection.
 //!
@@ -21,7 +21,7 @@
 //!
 //! Tests: `tests/it/peer_frames.rs` and the fuzz target `peer_frames`.
 
-use std::io::Cursor;
+use std::{io::Cursor, mem};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut, buf::Chain};
 use serde::{Deserialize, Serialize};
@@ -49,16 +49,17 @@ const MESSAGE_BYTES_MAX: usize = HEADER_BYTES_MAX + PEER_BODY_BYTES_MAX;
 /// Size of a fragment's header: its kind, and whether it is the last one.
 const FRAGMENT_HEADER_BYTES: usize = 2;
 
+/// The kind of a fragment, in the place where a message has the position of its variant.
+const FRAGMENT: u32 = 7;
+
 /// A message from one side of a connection to the other.
-#[derive(Debug, Clone, PartialEq, Eq)]
+///
+/// Its serialization is the header, without the body. The order of the variants is part of the wire
+/// format, and the position after `Pong` belongs to fragments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// The first message in each direction.
     Hello(Hello),
-    /// The first message of a peer with another protocol version. What follows it is unreadable.
-    IncompatibleHello {
-        /// The peer's version.
-        version: u16,
-    },
     /// Sent instead of the second Hello, and the last message.
     Refused(Refusal),
     /// Starts a call.
@@ -74,6 +75,7 @@ pub enum Message {
         /// The time until the caller's deadline, in milliseconds.
         time_left_ms: u32,
         /// The request, encoded by the group.
+        #[serde(skip)]
         body: Bytes,
     },
     /// Completes a call.
@@ -81,6 +83,7 @@ pub enum Message {
         /// The request's number.
         call: u64,
         /// The response, encoded by the group.
+        #[serde(skip)]
         body: Bytes,
     },
     /// Ends a call without a response.
@@ -99,6 +102,12 @@ pub enum Message {
     Pong {
         /// The ping's number.
         call: u64,
+    },
+    /// The first message of a peer with another protocol version. What follows it is unreadable.
+    #[serde(skip)]
+    IncompatibleHello {
+        /// The peer's version.
+        version: u16,
     },
 }
 
@@ -129,36 +138,6 @@ impl Hello {
             point: TimelinePoint::default(),
         }
     }
-}
-
-/// The encoded header. The order of the variants is part of the wire format.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-enum Header {
-    Hello(Hello),
-    Refused(Refusal),
-    Request {
-        call: u64,
-        to: NodeId,
-        group: GroupId,
-        epoch: Epoch,
-        time_left_ms: u32,
-    },
-    Response {
-        call: u64,
-    },
-    Failure {
-        call: u64,
-        refusal: Option<Refusal>,
-    },
-    Ping {
-        call: u64,
-    },
-    Pong {
-        call: u64,
-    },
-    Fragment {
-        last: bool,
-    },
 }
 
 /// The received bytes are not a message. The connection is unusable.
@@ -232,9 +211,8 @@ impl Encoder {
             .min(FRAME_BYTES_MAX - FRAGMENT_HEADER_BYTES);
         let last = bytes == self.remaining();
         put_length(output, FRAGMENT_HEADER_BYTES + bytes);
-        let header =
-            postcard::to_slice(&Header::Fragment { last }, &mut [0; FRAGMENT_HEADER_BYTES])
-                .map(|header| output.put_slice(header));
+        let header = postcard::to_slice(&(FRAGMENT, last), &mut [0; FRAGMENT_HEADER_BYTES])
+            .map(|header| output.put_slice(header));
         header.expect("a fragment's header has two bytes");
         output.put((&mut self.rest).take(bytes));
     }
@@ -259,19 +237,16 @@ impl Decoder {
     /// The bytes are not a message, and the following bytes are unreadable.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Message>, FrameError> {
         while let Some(frame) = take_frame(input)? {
-            let (header, body) = split_header(&frame)?;
-            let Header::Fragment { last } = header else {
-                return build_message(header, || Bytes::copy_from_slice(body), body.len())
-                    .map(Some);
+            let Ok(((FRAGMENT, last), body)) = postcard::take_from_bytes(&frame) else {
+                return decode_message(&frame, Bytes::copy_from_slice).map(Some);
             };
             if self.fragments.len() + body.len() > MESSAGE_BYTES_MAX {
                 return Err(FrameError::MessageTooLong);
             }
             self.fragments.put_slice(body);
             if last {
-                let whole = std::mem::take(&mut self.fragments).freeze();
-                let (header, body) = split_header(&whole)?;
-                return build_message(header, || whole.slice_ref(body), body.len()).map(Some);
+                let whole = mem::take(&mut self.fragments).freeze();
+                return decode_message(&whole, |body| whole.slice_ref(body)).map(Some);
             }
         }
         Ok(None)
@@ -312,93 +287,49 @@ fn take_frame(input: &mut BytesMut) -> Result<Option<BytesMut>, FrameError> {
     Ok(Some(input.split_to(length)))
 }
 
-/// Splits a message into its header and body. Of an incompatible Hello only the version is decoded.
-fn split_header(message: &[u8]) -> Result<(Header, &[u8]), FrameError> {
-    const HELLO: u8 = 0;
-    match postcard::take_from_bytes::<(u8, u16)>(message) {
-        Ok(((HELLO, version), _)) if version != VERSION => {
-            Ok((Header::Hello(Hello::incompatible(version)), &[]))
-        }
-        _ => postcard::take_from_bytes(message).map_err(|_| FrameError::Malformed),
-    }
-}
-
-/// Builds the message of `header`, whose body has `body_bytes`.
-fn build_message(
-    header: Header,
-    body: impl FnOnce() -> Bytes,
-    body_bytes: usize,
+/// Decodes a whole message, whose body comes from `to_body`. Of an incompatible Hello only the version is decoded.
+fn decode_message(
+    bytes: &[u8],
+    to_body: impl FnOnce(&[u8]) -> Bytes,
 ) -> Result<Message, FrameError> {
-    let message = match header {
-        Header::Request {
-            call,
-            to,
-            group,
-            epoch,
-            time_left_ms,
-        } => Message::Request {
-            call,
-            to,
-            group,
-            epoch,
-            time_left_ms,
-            body: body(),
-        },
-        Header::Response { call } => Message::Response { call, body: body() },
-        Header::Hello(hello) if hello.version == VERSION && body_bytes > 0 => {
-            match postcard::take_from_bytes(&body()) {
-                Ok((point, [])) => Message::Hello(Hello { point, ..hello }),
-                _ => return Err(FrameError::Malformed),
-            }
+    const HELLO: u8 = 0;
+    if let Ok(((HELLO, version), _)) = postcard::take_from_bytes::<(u8, u16)>(bytes)
+        && version != VERSION
+    {
+        return Ok(Message::IncompatibleHello { version });
+    }
+    // Fragments cannot be nested: their kind is that of no message.
+    let (mut message, rest) = postcard::take_from_bytes(bytes).or(Err(FrameError::Malformed))?;
+    match &mut message {
+        Message::Request { body, .. } | Message::Response { body, .. } => *body = to_body(rest),
+        Message::Hello(hello) if hello.version == VERSION && !rest.is_empty() => {
+            let Ok((point, [])) = postcard::take_from_bytes(rest) else {
+                return Err(FrameError::Malformed);
+            };
+            hello.point = point;
         }
-        // No other message has a body, and fragments cannot be nested.
-        _ if body_bytes > 0 => return Err(FrameError::Malformed),
-        Header::Fragment { .. } => return Err(FrameError::Malformed),
-        Header::Hello(Hello { version, .. }) if version != VERSION => {
-            Message::IncompatibleHello { version }
+        // No other message has a body.
+        _ if !rest.is_empty() => return Err(FrameError::Malformed),
+        &mut Message::Hello(Hello { version, .. }) if version != VERSION => {
+            return Ok(Message::IncompatibleHello { version });
         }
-        Header::Hello(hello) => Message::Hello(hello),
-        Header::Refused(refusal) => Message::Refused(refusal),
-        Header::Failure { call, refusal } => Message::Failure { call, refusal },
-        Header::Ping { call } => Message::Ping { call },
-        Header::Pong { call } => Message::Pong { call },
-    };
+        _ => {}
+    }
     Ok(message)
 }
 
 impl Message {
-    fn into_parts(self) -> (Header, Bytes) {
-        match self {
-            Self::Request {
-                call,
-                to,
-                group,
-                epoch,
-                time_left_ms,
-                body,
-            } => {
-                let header = Header::Request {
-                    call,
-                    to,
-                    group,
-                    epoch,
-                    time_left_ms,
-                };
-                (header, body)
-            }
-            Self::Response { call, body } => (Header::Response { call }, body),
-            Self::Hello(hello) if hello.point.has_recovery() => {
-                (Header::Hello(hello), crate::codec::encode(&hello.point))
-            }
-            Self::Hello(hello) => (Header::Hello(hello), Bytes::new()),
+    /// Returns what is serialized as the header, and the body.
+    fn into_parts(mut self) -> (Self, Bytes) {
+        let body = match &mut self {
+            Self::Request { body, .. } | Self::Response { body, .. } => mem::take(body),
+            Self::Hello(hello) if hello.point.has_recovery() => crate::codec::encode(&hello.point),
             Self::IncompatibleHello { version } => {
-                (Header::Hello(Hello::incompatible(version)), Bytes::new())
+                return (Self::Hello(Hello::incompatible(*version)), Bytes::new());
             }
-            Self::Refused(refusal) => (Header::Refused(refusal), Bytes::new()),
-            Self::Failure { call, refusal } => (Header::Failure { call, refusal }, Bytes::new()),
-            Self::Ping { call } => (Header::Ping { call }, Bytes::new()),
-            Self::Pong { call } => (Header::Pong { call }, Bytes::new()),
-        }
+            _ => Bytes::new(),
+        };
+        (self, body)
     }
 }
 
