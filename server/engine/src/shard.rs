@@ -260,11 +260,6 @@ impl Shard {
         }
     }
 
-    /// The latest version that the shard has assigned.
-    pub fn latest_version(&self) -> Version {
-        self.version(self.counter)
-    }
-
     fn version(&self, counter: u64) -> Version {
         Version {
             epoch: self.epoch,

@@ -40,11 +40,6 @@ impl Shard {
         self.to_steady_time(self.clock)
     }
 
-    /// Whether only [`Command::Steady`](crate::Command::Steady) advances steady time.
-    pub fn is_paced(&self) -> bool {
-        self.skipped_ms.is_some()
-    }
-
     pub(super) fn to_steady_time(&self, time: LogTime) -> LogTime {
         LogTime(time.0.saturating_sub(self.skipped_ms.unwrap_or(0)))
     }
