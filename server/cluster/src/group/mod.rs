@@ -7,7 +7,8 @@
 //! ```
 //!
 //! [`Group`] is the interface. [`RaftGroup`] implements it with the crate `openraft`, whose types
-//! never leave this module. [`replace_member`] replaces a dead node with a new one.
+//! never leave this module, and adds the changes of membership. [`replace_member`] replaces a dead
+//! node with a new one.
 //!
 //! # Restarts
 //!
@@ -35,7 +36,7 @@
 //! The tests in `integration-tests/simulation/tests` run whole groups in a simulated network and check the first five
 //! invariants.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -55,7 +56,7 @@ mod status;
 pub use crate::codec::InvalidRecord;
 pub use error::{ChangeError, ProposeError, ReadError};
 pub use raft::Progress;
-pub(crate) use raft::Succession;
+pub(crate) use raft::{BarrierWaiter, Succession, await_barrier};
 pub use raft::{
     GroupStore, Leadership, RaftGroup, Replay, ReplayError, ReplicaState, Settings, SlotState,
     SnapshotPermits, Voter, store_first_replica, store_unused_slot, target_created,
@@ -102,13 +103,6 @@ pub trait Group: Send + Sync + 'static {
     /// This replica's view of the group.
     fn status(&self) -> Status;
 
-    /// Waits until [`status`](Self::status) may have changed.
-    ///
-    /// # Errors
-    ///
-    /// The replica has stopped.
-    fn status_changed(&self) -> impl Future<Output = Result<(), ReadError>> + Send;
-
     /// Initializes the group with these voters, once in the group's lifetime. Either a single voter
     /// calls this, or every voter does so before it answers any other.
     ///
@@ -118,47 +112,6 @@ pub trait Group: Send + Sync + 'static {
     fn initialize(
         &self,
         founders: BTreeMap<NodeId, String>,
-    ) -> impl Future<Output = Result<(), ChangeError>> + Send;
-
-    /// Adds a replica without a vote on the node `learner` and starts to replicate the log to it.
-    /// Does nothing if the node already holds a member.
-    ///
-    /// # Errors
-    ///
-    /// After [`ChangeError::Unknown`] the learner may have been added all the same.
-    fn add_learner(
-        &self,
-        learner: Address,
-        kind: ReplicaIdScheme,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<(), ChangeError>> + Send;
-
-    /// Removes voters and promotes learners in one joint change. Removed nodes, learners included,
-    /// are no longer members. The change begins only after a majority of the new voters responded.
-    ///
-    /// `expected` is the [position](Membership::position) of the membership that the change is
-    /// based on.
-    ///
-    /// # Errors
-    ///
-    /// After [`ChangeError::Unknown`] the change may have happened, fully or by half.
-    fn swap_voters(
-        &self,
-        expected: Option<LogPosition>,
-        remove: BTreeSet<NodeId>,
-        add: BTreeSet<NodeId>,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<(), ChangeError>> + Send;
-
-    /// Asks another voter to take over leadership. The [`status`](Self::status) shows whether it
-    /// has.
-    ///
-    /// # Errors
-    ///
-    /// The replica has stopped.
-    fn transfer_leadership(
-        &self,
-        to: NodeId,
     ) -> impl Future<Output = Result<(), ChangeError>> + Send;
 
     /// Purges applied entries from the log; a replica that still needs them gets a snapshot. The

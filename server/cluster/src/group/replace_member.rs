@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::{ids::NodeId, limits::PROMOTION_LAG_MAX, transport::Address};
 
-use super::{ChangeError, Group, ReplicaIdScheme, Status};
+use super::{ChangeError, Group as _, RaftGroup, ReplicaIdScheme, StateMachine, Status};
 
 /// Interval between two checks of the learner's lag.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,8 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// # Errors
 ///
 /// The replacement is not known to be complete.
-pub async fn replace_member<G: Group>(
-    group: &G,
+pub async fn replace_member<S: StateMachine>(
+    group: &RaftGroup<S>,
     dead: &BTreeSet<NodeId>,
     new: Address,
     kind: ReplicaIdScheme,
@@ -62,8 +62,8 @@ pub async fn replace_member<G: Group>(
 }
 
 /// Waits until `learner` lags by at most [`PROMOTION_LAG_MAX`] entries.
-async fn wait_until_caught_up<G: Group>(
-    group: &G,
+async fn wait_until_caught_up<S: StateMachine>(
+    group: &RaftGroup<S>,
     learner: NodeId,
     deadline: Instant,
 ) -> Result<Status, ChangeError> {

@@ -51,24 +51,29 @@ impl<S: StateMachine> RaftGroup<S> {
         };
         self.inner.raft.with_raft_state(read).await.ok()?
     }
-}
 
-impl<S: StateMachine> Inner<S> {
-    pub(super) async fn add_learner(
+    /// Adds a replica without a vote on the node `learner` and starts to replicate the log to it.
+    /// Does nothing if the node already holds a member.
+    ///
+    /// # Errors
+    ///
+    /// After [`ChangeError::Unknown`] the learner may have been added all the same.
+    pub async fn add_learner(
         &self,
         learner: Address,
         kind: ReplicaIdScheme,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
+        let inner = &self.inner;
         let change = async {
-            let _guard = self.membership_lock.lock().await;
-            let status = self.status();
+            let _guard = inner.membership_lock.lock().await;
+            let status = inner.status();
             if status.membership.members.contains_key(&learner.node) {
                 return Ok(());
             }
             // Require a committed entry of this term. After that, an unknown replica that an earlier leader has added
             // can no longer become a member.
-            self.leadership().map_err(|_| ChangeError::InProgress)?;
+            inner.leadership().map_err(|_| ChangeError::InProgress)?;
             let id = match kind {
                 ReplicaIdScheme::OncePerNode => ReplicaId::first(learner.node),
                 ReplicaIdScheme::Unique => ReplicaId {
@@ -80,30 +85,41 @@ impl<S: StateMachine> Inner<S> {
                 },
             };
             let learner = ChangeMembers::AddNodes([(id, learner.addr)].into());
-            self.change_membership(&status, learner, true).await
+            inner.change_membership(&status, learner, true).await
         };
         unknown_after_timeout(timeout_at(deadline, change).await)
     }
 
-    pub(super) async fn swap_voters(
+    /// Removes voters and promotes learners in one joint change. Removed nodes, learners included,
+    /// are no longer members. The change begins only after a majority of the new voters responded.
+    ///
+    /// `expected` is the [position](crate::group::Membership::position) of the membership that the change is
+    /// based on.
+    ///
+    /// # Errors
+    ///
+    /// After [`ChangeError::Unknown`] the change may have happened, fully or by half.
+    pub async fn swap_voters(
         &self,
         expected: Option<LogPosition>,
         remove: BTreeSet<NodeId>,
         add: BTreeSet<NodeId>,
         deadline: Instant,
     ) -> Result<(), ChangeError> {
+        let inner = &self.inner;
         let change = async {
-            let voters = self.status().membership.voters.pop().unwrap_or_default();
-            self.confirm_live_majority(&(&(&voters - &remove) | &add))
+            let voters = inner.status().membership.voters.pop().unwrap_or_default();
+            inner
+                .confirm_live_majority(&(&(&voters - &remove) | &add))
                 .await?;
-            let _guard = self.membership_lock.lock().await;
-            let status = self.status();
+            let _guard = inner.membership_lock.lock().await;
+            let status = inner.status();
             let membership = &status.membership;
             if membership.position != expected {
                 return Err(ChangeError::Outdated);
             }
             let members = |nodes: BTreeSet<NodeId>| {
-                let members = nodes.into_iter().filter_map(|node| self.replica_on(node));
+                let members = nodes.into_iter().filter_map(|node| inner.replica_on(node));
                 members.collect::<BTreeSet<_>>()
             };
             let is_learner = |id: &ReplicaId| !membership.is_voter(id.node);
@@ -118,11 +134,29 @@ impl<S: StateMachine> Inner<S> {
                 ChangeMembers::RemoveVoters(voters),
                 ChangeMembers::RemoveNodes(learners),
             ]);
-            self.change_membership(&status, changes, false).await
+            inner.change_membership(&status, changes, false).await
         };
         unknown_after_timeout(timeout_at(deadline, change).await)
     }
 
+    /// Asks another voter to take over leadership. The [`status`](crate::group::Group::status) shows whether it
+    /// has.
+    ///
+    /// # Errors
+    ///
+    /// The replica has stopped.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {
+        let inner = &self.inner;
+        // The new leader must not be removed at the same time.
+        let guard = inner.membership_lock.try_lock();
+        let _guard = guard.map_err(|_| ChangeError::InProgress)?;
+        let to = inner.transfer_target_on(to).ok_or(ChangeError::Outdated)?;
+        let requested = inner.raft.trigger().transfer_leader(to).await;
+        requested.map_err(|_| ChangeError::Unknown("the replica has stopped"))
+    }
+}
+
+impl<S: StateMachine> Inner<S> {
     /// Waits until a majority of `voters` has responded to a message sent after this call.
     ///
     /// A membership takes effect when it is appended. Without a live majority it would never
@@ -153,15 +187,6 @@ impl<S: StateMachine> Inner<S> {
             (sent.as_ref()?.elapsed() <= since.elapsed()).then_some(id.node)
         });
         Some(responders.chain([self.id.node]).collect())
-    }
-
-    pub(super) async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {
-        // The new leader must not be removed at the same time.
-        let guard = self.membership_lock.try_lock();
-        let _guard = guard.map_err(|_| ChangeError::InProgress)?;
-        let to = self.transfer_target_on(to).ok_or(ChangeError::Outdated)?;
-        let requested = self.raft.trigger().transfer_leader(to).await;
-        requested.map_err(|_| ChangeError::Unknown("the replica has stopped"))
     }
 
     /// The member on `node`.

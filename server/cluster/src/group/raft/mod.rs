@@ -7,7 +7,7 @@
 //! With a data directory both are also written to [`disk`].
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -22,7 +22,7 @@ use openraft::{
     errors::{ForwardToLeader, RaftError},
 };
 use tokio::{
-    sync::{Mutex, Notify, mpsc, oneshot},
+    sync::{Mutex, Notify, mpsc},
     time::{Instant, timeout_at},
 };
 use trandb_database::task;
@@ -31,10 +31,7 @@ use trandb_storage::SnapshotError;
 use self::{
     elections::{failover::Failover, leader_contact::LeaderContact, pacemaker},
     messages::{network::ReplicaClientFactory, replica_client::LocalReplica, rpc, rpc_handler},
-    reads::{
-        lease::Lease,
-        read_barrier::{self, BarrierWaiter},
-    },
+    reads::{lease::Lease, read_barrier},
     snapshots::{
         replacement::{FollowerRequest, OwnRequest},
         snapshot_receiver::{self, IncomingSnapshot, ReceiveFailure},
@@ -44,8 +41,8 @@ use self::{
     writes::{proposal_batcher::ProposalBatcher, urgency},
 };
 use super::{
-    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, ReplicaIdScheme, Restart,
-    StateLifecycle, StateMachine, Status,
+    ChangeError, Group, LogPosition, ProposeError, ReadError, ReplicaId, Restart, StateLifecycle,
+    StateMachine, Status,
 };
 use crate::{
     ids::{Epoch, GroupId, NodeId},
@@ -73,6 +70,7 @@ pub use disk::{
     store::GroupStore,
 };
 pub use reads::leadership::{Leadership, Voter};
+pub(crate) use reads::read_barrier::{BarrierWaiter, await_barrier};
 pub use settings::Settings;
 pub use snapshots::snapshot_permits::SnapshotPermits;
 pub(crate) use snapshots::successor::Succession;
@@ -527,18 +525,7 @@ impl<S: StateMachine> Group for RaftGroup<S> {
     }
 
     async fn read_barrier(&self, deadline: Instant) -> Result<(), ReadError> {
-        let (waiter, confirmed) = oneshot::channel();
-        self.read_barriers
-            .try_send(waiter)
-            .map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
-                mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
-            })?;
-        match timeout_at(deadline, confirmed).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) => Err(ReadError::TimedOut),
-        }
+        await_barrier(&self.read_barriers, |waiter| waiter, deadline).await
     }
 
     fn read_with<R>(&self, read: impl FnOnce(&S) -> R) -> R {
@@ -556,13 +543,6 @@ impl<S: StateMachine> Group for RaftGroup<S> {
         self.inner.status()
     }
 
-    async fn status_changed(&self) -> Result<(), ReadError> {
-        let mut metrics = self.inner.raft.metrics();
-        // Marks the current value as seen.
-        let _ = metrics.changed().now_or_never();
-        metrics.changed().await.map_err(|_| ReadError::Stopped)
-    }
-
     async fn initialize(&self, voters: BTreeMap<NodeId, String>) -> Result<(), ChangeError> {
         let first = |(node, addr)| (ReplicaId::first(node), addr);
         let voters: BTreeMap<_, _> = voters.into_iter().map(first).collect();
@@ -571,31 +551,6 @@ impl<S: StateMachine> Group for RaftGroup<S> {
             Err(RaftError::APIError(error)) => Err(ChangeError::Refused(error.to_string())),
             Err(RaftError::Fatal(_)) => Err(ChangeError::Unknown("the replica has stopped")),
         }
-    }
-
-    async fn add_learner(
-        &self,
-        learner: Address,
-        kind: ReplicaIdScheme,
-        deadline: Instant,
-    ) -> Result<(), ChangeError> {
-        self.inner.add_learner(learner, kind, deadline).await
-    }
-
-    async fn swap_voters(
-        &self,
-        expected: Option<LogPosition>,
-        remove: BTreeSet<NodeId>,
-        add: BTreeSet<NodeId>,
-        deadline: Instant,
-    ) -> Result<(), ChangeError> {
-        self.inner
-            .swap_voters(expected, remove, add, deadline)
-            .await
-    }
-
-    async fn transfer_leadership(&self, to: NodeId) -> Result<(), ChangeError> {
-        self.inner.transfer_leadership(to).await
     }
 
     async fn compact_log(&self) -> Result<(), ChangeError> {

@@ -26,14 +26,14 @@ use std::{
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
-    sync::{mpsc, oneshot},
-    time::{Instant, timeout, timeout_at},
+    sync::mpsc,
+    time::{Instant, timeout},
 };
 use trandb_database::task;
 use trandb_engine::ShardId;
 
 use crate::{
-    group::{Leadership, ReadError, Voter},
+    group::{BarrierWaiter, Leadership, ReadError, Voter, await_barrier},
     ids::NodeId,
     limits::{READ_INDEX_OVERLAP_AFTER, READ_INDEX_READS_MAX, READ_INDEX_TIMEOUT},
     node::{
@@ -49,7 +49,7 @@ use crate::{
 /// A read that waits for the confirmation of its shard's leader.
 pub(crate) struct PendingRead {
     shard: ShardId,
-    result: oneshot::Sender<Result<(), ReadError>>,
+    result: BarrierWaiter,
 }
 
 /// Queue of the [`ReadIndex`].
@@ -66,17 +66,7 @@ pub(crate) async fn barrier(
     shard: ShardId,
     deadline: Instant,
 ) -> Result<(), ReadError> {
-    let (result, confirmed) = oneshot::channel();
-    let read = PendingRead { shard, result };
-    queue.try_send(read).map_err(|error| match error {
-        mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
-        mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
-    })?;
-    match timeout_at(deadline, confirmed).await {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(ReadError::Stopped),
-        Err(_) => Err(ReadError::TimedOut),
-    }
+    await_barrier(queue, |result| PendingRead { shard, result }, deadline).await
 }
 
 impl Context {

@@ -9,7 +9,7 @@ use openraft::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
 
 use crate::{
@@ -20,7 +20,26 @@ use crate::{
     limits::{BARRIER_READS_MAX, BARRIER_TIMEOUT},
 };
 
-pub(in crate::group::raft) type BarrierWaiter = oneshot::Sender<Result<(), ReadError>>;
+pub(crate) type BarrierWaiter = oneshot::Sender<Result<(), ReadError>>;
+
+/// Puts the read that `make_read` returns into `queue`, and waits for its confirmation.
+pub(crate) async fn await_barrier<T>(
+    queue: &mpsc::Sender<T>,
+    make_read: impl FnOnce(BarrierWaiter) -> T,
+    deadline: Instant,
+) -> Result<(), ReadError> {
+    let (waiter, confirmed) = oneshot::channel();
+    let read = make_read(waiter);
+    queue.try_send(read).map_err(|error| match error {
+        mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
+        mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
+    })?;
+    match timeout_at(deadline, confirmed).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(ReadError::Stopped),
+        Err(_) => Err(ReadError::TimedOut),
+    }
+}
 
 /// Returns a channel for waiting reads, and the task that serves them until all senders are
 /// dropped.

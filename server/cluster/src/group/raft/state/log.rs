@@ -60,6 +60,7 @@ const EMPTY_ENTRY_BYTES: usize = 128;
 const COMPACTION_BYTES_MAX: usize = LOG_COMPACT_AT_BYTES - LOG_RETAIN_BYTES;
 
 /// The log of a replica. Clones share the same log.
+#[derive(Clone)]
 pub(in crate::group::raft) struct Log(Arc<Shared>);
 
 struct Shared {
@@ -95,12 +96,6 @@ struct Inner {
     committed: Option<LogId>,
     /// Whether a crash may have dropped entries that the replica had acknowledged.
     abstains: bool,
-}
-
-impl Clone for Log {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
 }
 
 fn entry_bytes(entry: &EntryOf) -> usize {
