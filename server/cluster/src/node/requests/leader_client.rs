@@ -42,9 +42,19 @@ pub(crate) struct LeaderClient {
     pub(crate) windows: ForwardWindows,
 }
 
-impl LeaderClient {
+/// The destination of requests: a [`LeaderClient`], or a test's double of it.
+pub(crate) trait Leaders: Send + Sync + 'static {
     /// Finds the leader of the shard and sends it the request. Retries until the deadline.
-    pub(crate) async fn send_to_leader(
+    fn send_to_leader(
+        &self,
+        shard: ShardId,
+        request: &ShardRequest,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send;
+}
+
+impl Leaders for LeaderClient {
+    async fn send_to_leader(
         &self,
         shard: ShardId,
         operation: &ShardRequest,
@@ -97,7 +107,9 @@ impl LeaderClient {
             attempts += 1;
         }
     }
+}
 
+impl LeaderClient {
     /// Whether a replica here learns of each new leader of `shard`. A replica that is still arriving does not,
     /// nor one that is leaving, nor one whose disk hangs.
     fn follows_leader(&self, shard: ShardId) -> bool {

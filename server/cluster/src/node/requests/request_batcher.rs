@@ -18,7 +18,7 @@ use trandb_common::Key;
 use trandb_database::task;
 use trandb_engine::{Batch, Command, Limit, Reply, Shard, ShardId};
 
-use super::leader_client::LeaderClient;
+use super::leader_client::Leaders;
 use crate::{
     group::StateMachine as _,
     limits::{BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
@@ -30,28 +30,6 @@ use crate::{
 };
 
 type Responder = oneshot::Sender<Result<ShardResponse, RequestError>>;
-
-/// The destination of the batches: a [`LeaderClient`], or a test's double of it.
-pub(crate) trait Leaders: Send + Sync + 'static {
-    /// See [`LeaderClient::send_to_leader`].
-    fn send_to_leader(
-        &self,
-        shard: ShardId,
-        request: &ShardRequest,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send;
-}
-
-impl Leaders for LeaderClient {
-    fn send_to_leader(
-        &self,
-        shard: ShardId,
-        request: &ShardRequest,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<ShardResponse, RequestError>> + Send {
-        Self::send_to_leader(self, shard, request, deadline)
-    }
-}
 
 /// The queue of a node's requests. Clones share it.
 #[derive(Clone)]

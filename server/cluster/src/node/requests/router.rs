@@ -15,7 +15,7 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
-    leader_client::LeaderClient,
+    leader_client::{LeaderClient, Leaders as _},
     request_batcher::{self, RequestBatcher},
 };
 use crate::{
