@@ -18,15 +18,15 @@ use crate::{
     upload,
 };
 
-/// Serializes the small response to a request that has taken effect. Its bytes count as in flight, even above the limit.
+/// Serializes the small response to a request that has taken effect, in JSON. Its bytes count as in flight, even above
+/// the limit.
 pub fn encode_response(
     in_flight: &Arc<InFlightBytes>,
-    format: Format,
     body: &impl Serialize,
 ) -> Response<ResponseBody> {
-    let bytes = serialize(format, body);
+    let bytes = serialize(Format::Json, body);
     let permit = in_flight.force_acquire(bytes.len() as u64);
-    buffered_response(format, bytes, permit)
+    buffered_response(Format::Json, bytes, permit)
 }
 
 /// Serializes the response to a write, whose result has at least `bytes_min`.

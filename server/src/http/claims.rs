@@ -6,10 +6,7 @@ use axum::{Extension, extract::State};
 use http::{Response, request};
 use trandb_common::claim::ClaimList;
 use trandb_database::Shards;
-use trandb_http::{
-    ResponseBody, commit_request::Format, encode::encode_response, headers, query,
-    rejection::Rejection,
-};
+use trandb_http::{ResponseBody, encode::encode_response, headers, query, rejection::Rejection};
 use trandb_security::{Principal, Right};
 
 use super::Inner;
@@ -36,9 +33,5 @@ pub(super) async fn list<S: Shards>(
                 .is_none()
         });
     }
-    Ok(encode_response(
-        &inner.in_flight,
-        Format::Json,
-        &ClaimList::new(claims),
-    ))
+    Ok(encode_response(&inner.in_flight, &ClaimList::new(claims)))
 }

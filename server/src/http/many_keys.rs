@@ -235,7 +235,7 @@ pub(super) async fn delete<S: Shards>(
             error => error.into(),
         })?;
     }
-    Ok(encode_response(&inner.in_flight, Format::Json, &result))
+    Ok(encode_response(&inner.in_flight, &result))
 }
 
 pub(super) fn deletion_unknown() -> Rejection {

@@ -66,11 +66,8 @@ pub(super) async fn open<S: Shards>(
         .database
         .open_session_in(&prefix, principal.session_owner(), ttl)
         .await;
-    Ok(encode_response(
-        &inner.in_flight,
-        Format::Json,
-        &LiveSession::from(session.map_err(as_repeatable)?),
-    ))
+    let session = LiveSession::from(session.map_err(as_repeatable)?);
+    Ok(encode_response(&inner.in_flight, &session))
 }
 
 #[cfg_attr(test, utoipa::path(
@@ -93,7 +90,6 @@ pub(super) async fn renew<S: Shards>(
         .map_err(as_repeatable)?;
     Ok(encode_response(
         &inner.in_flight,
-        Format::Json,
         &LiveSession::from(session),
     ))
 }

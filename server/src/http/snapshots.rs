@@ -67,7 +67,7 @@ pub(super) async fn open<S: Shards>(
     let snapshot = inner.database.snapshots().open(prefix, ttl).await?;
     let opened = OpenedSnapshot::new(snapshot.id(), cursor_text(snapshot.cursor()), ttl);
     snapshot.keep();
-    Ok(encode_response(&inner.in_flight, Format::Json, &opened))
+    Ok(encode_response(&inner.in_flight, &opened))
 }
 
 #[cfg_attr(test, utoipa::path(

@@ -220,11 +220,7 @@ pub(super) async fn status<S: Shards>(
             ));
         }
     };
-    Ok(encode_response(
-        &inner.in_flight,
-        Format::Json,
-        &Status { outcome },
-    ))
+    Ok(encode_response(&inner.in_flight, &Status { outcome }))
 }
 
 #[cfg_attr(test, utoipa::path(
@@ -246,11 +242,7 @@ pub(super) async fn abort<S: Shards>(
     let id = parse_id(&head)?;
     let status = inner.database.abort_transaction(id).await;
     let outcome = decision(status.map_err(|error| status_unknown(&error))?);
-    Ok(encode_response(
-        &inner.in_flight,
-        Format::Json,
-        &Status { outcome },
-    ))
+    Ok(encode_response(&inner.in_flight, &Status { outcome }))
 }
 
 /// The error for a transaction whose outcome the reachable shards do not know.
