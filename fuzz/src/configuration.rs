@@ -122,7 +122,7 @@ async fn check_put(config: &Config, sizes: ByteLimits) {
             .expect("a response in text");
         response
     };
-    let (_, response) = tokio::join!(serve_stream(server, app, &settings), request);
+    let (_, response) = tokio::join!(serve_stream(server, app, &settings, None), request);
     assert_eq!(response.get(9..12), Some("200"), "{config:?}: {response}");
 }
 

@@ -250,7 +250,8 @@ async fn run_connection(
     let (sent, served) = (Notify::new(), Notify::new());
     let mut transcript = Transcript::default();
     let serve = async {
-        let _ = serve_stream(tokio::io::join(input, output), app.clone(), &settings).await;
+        let stream = tokio::io::join(input, output);
+        let _ = serve_stream(stream, app.clone(), &settings, None).await;
         served.notify_one();
     };
     let read = async {

@@ -11,7 +11,7 @@ use trandb_common::{limits::VALUE_BYTES_MAX, wire::Limits};
 use trandb_database::{Database, transactions::TransactionContext};
 use trandb_http::{
     Phase,
-    connection::{LAST_REQUEST_TIMEOUT, Settings, serve_stream_until},
+    connection::{LAST_REQUEST_TIMEOUT, Settings, serve_stream},
 };
 use trandb_local::{LocalShards, MemoryBudget, persistence::open_directory};
 use trandb_server::{App, http::ServerShards};
@@ -67,7 +67,7 @@ fn connect(app: &App<ServerShards>) -> (DuplexStream, watch::Sender<()>) {
         drain_timeout: Duration::from_secs(10),
         fast_path: true,
     };
-    let connection = serve_stream_until(server, app.clone(), &settings, drain.subscribe());
+    let connection = serve_stream(server, app.clone(), &settings, Some(drain.subscribe()));
     tokio::spawn(connection);
     (client, drain)
 }

@@ -150,7 +150,7 @@ async fn write_is_unfinished_until_its_sync() {
             fast_path,
         };
         let ((mut client, server), app) = (duplex(4_096), app.clone());
-        tokio::spawn(async move { connection::serve_stream(server, app, &settings).await });
+        tokio::spawn(connection::serve_stream(server, app, &settings, None));
         let put = format!(
             "PUT /keys/k HTTP/1.1\r\nhost: h\r\nauthorization: {bearer}\r\ncontent-length: 3\r\n\r\none"
         );

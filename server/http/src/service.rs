@@ -11,7 +11,7 @@ use std::{
 use http::{HeaderValue, Response, request};
 use tokio::time::Instant;
 use trandb_common::{Key, Mutation, Problem, TransactionId};
-use trandb_database::{Database, Shards, ValueWithTtl};
+use trandb_database::{Database, Shards, ValueWithTtl, ceiling::Measure};
 use trandb_engine::Reply;
 use trandb_security::{AccessControl, Principal};
 use trandb_telemetry::{
@@ -71,6 +71,12 @@ pub trait Service: Clone + Send + Sync + Unpin + 'static {
 
     /// Returns whether the shutdown has begun. Each response then closes its connection.
     fn is_stopping(&self) -> bool;
+
+    /// Returns whether memory is so short that each response closes its connection.
+    fn is_overfull(&self) -> bool {
+        let ceiling = self.in_flight().ceiling();
+        ceiling.calls_for(Measure::CLOSE_CONNECTIONS)
+    }
 
     /// Returns whether new requests for data are rejected.
     fn refuses_data(&self) -> bool;

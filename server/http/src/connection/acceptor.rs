@@ -9,7 +9,6 @@ use tokio::{
 };
 use tokio_util::either::Either;
 use tracing::{debug, warn};
-use trandb_database::ceiling::Measure;
 use trandb_security::tls::HANDSHAKE_TIMEOUT;
 
 use super::{
@@ -106,7 +105,7 @@ impl<S: Service> Acceptor<S> {
             (self.app.clone(), self.settings.clone(), self.filter.clone());
         filter.client = Some(client);
         let (state, limits) = (ConnectionState::default(), self.http2_limits.clone());
-        let is_overfull = (app.in_flight().ceiling()).calls_for(Measure::CLOSE_CONNECTIONS);
+        let is_overfull = app.is_overfull();
         let overfull_permit =
             is_overfull.then(|| Arc::clone(&self.overfull_permits).try_acquire_owned());
         let has_memory = overfull_permit.as_ref().is_none_or(Result::is_ok);

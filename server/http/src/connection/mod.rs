@@ -35,7 +35,6 @@ use tokio::{
 };
 use tokio_io_timeout::TimeoutWriter;
 use tracing::info;
-use trandb_database::ceiling::Measure;
 
 use self::{
     acceptor::Acceptor,
@@ -136,44 +135,21 @@ pub async fn serve<S: Service>(
 }
 
 /// Serves `app` on one stream until the client closes it, as [`serve`] does for each connection that it
-/// accepts. For tests and simulated networks.
+/// accepts. For tests and simulated networks. After a message from `drain`, the connection closes once its
+/// requests are done.
 ///
 /// # Errors
 ///
 /// The client disconnects in the middle of a request, exceeds a timeout or does not speak HTTP.
-pub async fn serve_stream<S: Service>(
+pub fn serve_stream<S: Service>(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
     app: S,
     settings: &Settings,
-) -> hyper::Result<()> {
-    let filter = RequestFilter::new(&settings.allowed_hosts, false);
-    serve_connection(
-        stream,
-        app,
-        settings,
-        filter,
-        ConnectionState::default(),
-        None,
-    )
-    .await
-}
-
-/// Like [`serve_stream`]. After a message from `drain`, the connection closes once its requests are done.
-pub fn serve_stream_until<S: Service>(
-    stream: impl AsyncRead + AsyncWrite + Send + 'static,
-    app: S,
-    settings: &Settings,
-    drain: watch::Receiver<()>,
+    drain: Option<watch::Receiver<()>>,
 ) -> impl Future<Output = hyper::Result<()>> + Send + 'static {
     let filter = RequestFilter::new(&settings.allowed_hosts, false);
-    serve_connection(
-        stream,
-        app,
-        settings,
-        filter,
-        ConnectionState::default(),
-        Some(drain),
-    )
+    let state = ConnectionState::default();
+    serve_connection(stream, app, settings, filter, state, drain)
 }
 
 /// Serves one connection until it closes. After a message from `drain`, it closes once the requests in
@@ -299,12 +275,7 @@ impl<S: Service> hyper::service::Service<Request<Incoming>> for ConnectionServic
         state.stop_awaiting_head();
         state.set_handling(true);
         // For an overfull server, the next round of closing would come too late.
-        if app.is_stopping()
-            || app
-                .in_flight()
-                .ceiling()
-                .calls_for(Measure::CLOSE_CONNECTIONS)
-        {
+        if app.is_stopping() || app.is_overfull() {
             state.begin_close();
         }
         let (head, body) = request.into_parts();

@@ -6,7 +6,7 @@ use httparse::{Header, Status};
 use trandb_common::{
     Key, Mutation, TransactionId, Ttl, Update, Value, mutation::parse_integer, path,
 };
-use trandb_database::{Shards as _, Written, ceiling::Measure};
+use trandb_database::{Shards as _, Written};
 use trandb_engine::Reply;
 use trandb_security::{Principal, Right, Share, TokenCache};
 use trandb_telemetry::metrics::RequestLabels;
@@ -367,11 +367,7 @@ impl SimpleRequest<'_> {
             .access()
             .unmetered_key_user(tokens, self.authorization)?;
         // The regular path closes the connections of an overfull server.
-        if app
-            .in_flight()
-            .ceiling()
-            .calls_for(Measure::CLOSE_CONNECTIONS)
-        {
+        if app.is_overfull() {
             return None;
         }
         let mut permit = app.in_flight().empty_permit();
