@@ -78,6 +78,7 @@ fn main() {
 
 impl Run {
     /// Runs one program after another, without their pauses.
+    #[expect(clippy::disallowed_methods, reason = "each client has a thread")]
     fn be_client(&self, endpoint: SocketAddr, mut rng: Rng) {
         let mut connection = None;
         while Instant::now() < self.end {
