@@ -119,6 +119,11 @@ impl Mutation {
     pub fn is_update(&self) -> bool {
         matches!(self, Self::Update { .. })
     }
+
+    /// Whether this appends to a value.
+    pub fn is_append(&self) -> bool {
+        matches!(self, Self::Update { update, .. } if matches!(update, Update::Append(_)))
+    }
 }
 
 impl From<Write> for Mutation {

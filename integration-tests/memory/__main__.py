@@ -28,7 +28,9 @@ def parse_arguments() -> argparse.Namespace:
     group.add_argument("--shards", type=int)
     group.add_argument("--disk", action=argparse.BooleanOptionalAction, help="use a data directory")
     known = ", ".join(scenario.PHASES)
-    group.add_argument("--phases", type=lambda text: text.split(","), metavar="A,B", help=f"of each round; from {known}")
+    group.add_argument(
+        "--phases", type=lambda text: text.split(","), metavar="A,B", help=f"of each round; from {known}"
+    )
     arguments = parser.parse_args()
     for name in arguments.phases or []:
         if name not in scenario.PHASES:

@@ -236,7 +236,7 @@ def puts(db, url):
 def conflicts(db, url):
     for _ in range(ROUND):
         with suppress(trandb.ConflictError):
-            db.delete("k", if_version="e1-1")
+            db.put("k", "", if_version="e1-1")
 
 
 def short_lived_clients(db, url):

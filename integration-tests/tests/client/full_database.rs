@@ -27,6 +27,8 @@ async fn fill(server: &InProcessServer) {
 async fn data_can_fill_the_memory_only_up_to_the_reserve_for_locks() {
     let (server, client) = small_server();
     fill(&server).await;
+    let long_lived = client.lock("day", Duration::from_hours(24)).await;
+    assert_eq!(long_lived.expect_err("no lock").code(), Some("memory_full"));
     let mut locks = Vec::new();
     while let Ok(lock) = client
         .lock(locks.len().to_string(), Duration::from_mins(1))

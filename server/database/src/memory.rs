@@ -49,9 +49,9 @@ const ABORT_RESERVE_BYTES_MAX: u64 = 16 * MIB;
 /// The old values of one shard, in bytes. The end of a snapshot frees them in one command.
 const SHARD_OLD_VALUE_BYTES_MAX: u64 = 128 * MIB;
 
-/// The memory beyond the limit that only locks may take, in bytes. So the job that empties a full database can take
-/// its lock.
-const LOCK_RESERVE_BYTES: u64 = 256 * 1024;
+/// Locks and restores may exceed the memory limit by this fraction of it. Concurrent writes exceed it by less. So the job
+/// that empties a full database can take its lock, and a backup fits into a database of the same size.
+const EXCESS_DIVISOR: u64 = 16;
 
 /// The fraction of the memory limit for change logs. Large changes may take as much again, beside one transaction.
 const CHANGE_LOG_DIVISOR: u64 = 32;
@@ -299,14 +299,14 @@ impl MemoryBudget {
         self.used() + change_logs.min(Shard::SNAPSHOT_CHANGE_BYTES_MAX)
     }
 
-    /// The bytes by which `command` may exceed the memory limit. Records exceed that limit too, and must not take the
-    /// reserve of locks.
+    /// The bytes by which `command` may exceed the memory limit. Records exceed that limit too, and do not count here.
     pub fn excess_for(&self, command: &Command) -> u64 {
-        if !Shard::takes_lock(command) {
+        if !Shard::may_exceed_limit(command) {
             return 0;
         }
         let used = self.report().used;
-        LOCK_RESERVE_BYTES + used.outcomes + used.aborts + used.short_lived + used.finalized
+        let records = used.outcomes + used.aborts + used.short_lived + used.finalized;
+        self.limit / EXCESS_DIVISOR + records
     }
 
     /// Returns whether `growth` more bytes fit below the limit with its `excess`, and below the ceiling.
@@ -418,7 +418,7 @@ impl Drop for CatchUpCharge {
 /// Whether `command` may store its outcome in the reserve for deletes and locks.
 fn may_use_reserve(command: &Command) -> bool {
     matches!(command.unstamped(), Command::Commit(_) | Command::Batch(_))
-        && (!Shard::writes_values(command) || Shard::takes_lock(command))
+        && (!Shard::writes_values(command) || Shard::may_exceed_limit(command))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use trandb_common::{
-    Key, Update,
+    Key,
     limits::{KEY_BYTES_MAX, LOCK_WAIT_MAX, RANGE_KEYS_MAX, VALUE_BYTES_MAX},
     predicate::{Predicates, RangeRead},
 };
@@ -299,12 +299,5 @@ impl Estimator {
 }
 
 fn appended_key(write: &Mutation) -> Option<&Key> {
-    match write {
-        Mutation::Update {
-            key,
-            update: Update::Append(_),
-            ..
-        } => Some(key),
-        _ => None,
-    }
+    write.is_append().then(|| write.key())
 }

@@ -13,9 +13,20 @@ const CHORES: [Chore; 8] = {
 };
 
 /// With its checks and reads, a transaction of the greatest width has just the most operations that are legal.
-const WIDTHS: [usize; 5] = [1, 10, 100, 680, 680];
-const VALUE_BYTES: [usize; 7] = [100, 4_000, 60_000, 400_000, 400_000, 1_200_000, 4 << 20];
-const CLIENTS: [usize; 5] = [4, 16, 100, 300, 300];
+const WIDTHS: [usize; 6] = [1, 1, 1, 10, 100, 680];
+
+/// The values of one call, in bytes. Most are just below the sizes from which a server may treat a request as large.
+const CALL_BYTES: [usize; 8] = [
+    100,
+    4_000,
+    60_000,
+    400_000,
+    400_000,
+    500_000,
+    1_200_000,
+    4 << 20,
+];
+const CLIENTS: [usize; 6] = [8, 16, 100, 100, 300, 300];
 
 /// The values of the largest transaction, and those of all clients together, in bytes.
 const TRANSACTION_BYTES_MAX: usize = 15 << 20;
@@ -28,18 +39,19 @@ impl Program {
     /// Draws a load on some of the `stored` keys. Most loads add no data.
     pub fn draw_load(choices: &mut Choices, stored: Load) -> Self {
         let chore = (!choices.one_in(3)).then(|| *choices.pick(&CHORES));
-        let (keys, value_bytes) = if matches!(chore, Some(Chore::Renew | Chore::Delete)) {
-            (stored.keys, 0)
-        } else {
-            let keys = *choices.pick(&[10, 10, 1_000, usize::MAX]);
-            let other_bytes = *choices.pick(&VALUE_BYTES);
-            let value_bytes = *choices.pick(&[stored.value_bytes, other_bytes]);
-            (stored.keys.min(keys), value_bytes)
-        };
+        let (mut keys, mut value_bytes, mut width) =
+            (stored.keys, stored.value_bytes, *choices.pick(&WIDTHS));
+        if matches!(chore, Some(Chore::Renew | Chore::Delete)) {
+            (value_bytes, width) = (
+                0,
+                *choices.pick(&WIDTHS[3..]).max(choices.pick(&WIDTHS[3..])),
+            );
+        } else if !choices.one_in(3) {
+            value_bytes = choices.pick(&CALL_BYTES) / width;
+            keys = keys.min(width * choices.pick(&[2, 10, 10, 1_000]));
+        }
         let entry_bytes = stored.key_bytes + value_bytes;
-        let width = (*choices.pick(&WIDTHS))
-            .min(keys)
-            .min(TRANSACTION_BYTES_MAX / entry_bytes);
+        let width = width.min(keys).min(TRANSACTION_BYTES_MAX / entry_bytes);
         let is_on = |feature: &Feature| match feature {
             Feature::Expiry => true,
             // These would refuse most calls, or be slow. A backup runs beside the load instead.

@@ -17,11 +17,15 @@ use super::{
     messages::{
         peer_request::{ForwardedRequest, PeerRequest, TracedResult},
         request_error::{RequestError, RouteError},
+        shard_request::ShardRequest,
         shard_response::RouteResult,
     },
     replicas::creation::deliver,
     reply_encoder::ReplyEncoder,
-    requests::read_index::{Confirmation, confirm_claims},
+    requests::{
+        admission::booked_size,
+        read_index::{Confirmation, confirm_claims},
+    },
     supervision::{consistency::fingerprints, retirement::check_membership},
 };
 use crate::{
@@ -191,6 +195,12 @@ async fn run_forwarded(
     if epoch != layout.epoch() {
         return Err(RouteError::NotLeader(None));
     }
+    let size = match &request.operation {
+        ShardRequest::Execute(command) | ShardRequest::ExecuteGated { command, .. } => {
+            booked_size(command, size)
+        }
+        _ => size,
+    };
     let booking = replicas.health.memory.budget.ceiling().book_request(size);
     let _booking = booking.ok_or(RouteError::Failed(RequestError::Overloaded))?;
     let run = replicas.run(request.shard, &request.operation, confirmation, deadline);

@@ -25,7 +25,7 @@ pub const SMALL_BOOKING_BYTES: u64 = 16 * 1024;
 
 /// The largest request that may use the margin, in bytes. The largest transaction of deletes fits, unless its keys are
 /// escaped.
-const MARGIN_REQUEST_BYTES_MAX: u64 = 1280 * 1024;
+pub const MARGIN_REQUEST_BYTES_MAX: u64 = 1280 * 1024;
 
 /// Memory that a request is about to take. It is booked until this is dropped.
 #[derive(Debug)]
@@ -68,22 +68,62 @@ impl Ceiling {
         self.book_in(&self.own, bytes, self.room())
     }
 
+    /// Books a guess at a result. Guesses leave half of the room to other requests, unless one alone needs more.
+    pub fn book_guess(&self, bytes: u64) -> Option<Booking> {
+        let room = self.room();
+        self.book_in(
+            &self.own,
+            bytes,
+            room.min((room / 2).max(bytes + bytes / 4)),
+        )
+    }
+
     /// Books a request of `size` bytes: its copies, and the flat charge.
     pub fn book_request(&self, size: u64) -> Option<Booking> {
-        let room = room_for(size, self.headroom(), self.room());
-        self.book_in(&self.own, request_bytes(size), room)
+        let room = match size {
+            ..=MARGIN_REQUEST_BYTES_MAX => self.room(),
+            _ if self.is_too_near_for(size) => 0,
+            _ => self.headroom(),
+        };
+        self.book_in(
+            &self.own,
+            size * COPIES_PER_REQUEST + FLAT_CHARGE_BYTES,
+            room,
+        )
     }
 
-    /// Whether a request of `size` bytes exceeds the headroom even without other bookings, and may not use the margin.
+    /// Whether a request of `size` bytes does not fit even without other bookings, and may not use the margin.
     pub fn is_too_near_for(&self, size: u64) -> bool {
-        request_bytes(size) > room_for(size, self.headroom(), u64::MAX)
+        let room = match self.logs.load(Ordering::Relaxed) {
+            0 => self.headroom(),
+            _ => self.room_of_one_leader(size, self.headroom()),
+        };
+        size > MARGIN_REQUEST_BYTES_MAX && size * COPIES_PER_REQUEST + FLAT_CHARGE_BYTES > room
     }
 
-    /// Books the copies of a command of `size` bytes for followers that have at least `headroom`. Other leaders and
-    /// clients use those nodes too, so this node takes only a quarter of the margin.
+    /// Books the copies of a command of `size` bytes for followers that have at least `headroom`.
     pub fn book_for_followers(&self, size: u64, headroom: u64) -> Option<Booking> {
-        let room = room_for(size, headroom, headroom.saturating_add(self.margin / 4));
+        let room = self.room_of_one_leader(size, headroom);
         self.book_in(&self.followers, size * COPIES_PER_REQUEST, room)
+    }
+
+    /// The size of the commands that are booked for followers. The stored data may be about to grow by as much.
+    pub fn proposed_bytes(&self) -> u64 {
+        let sums = [&self.followers.in_share, &self.followers.in_room];
+        sums.iter()
+            .map(|it| it.load(Ordering::Relaxed))
+            .sum::<u64>()
+            / COPIES_PER_REQUEST
+    }
+
+    /// A node has two other leaders and its own clients. So each leader takes a third of its room.
+    fn room_of_one_leader(&self, size: u64, headroom: u64) -> u64 {
+        let third = headroom / 3 + self.margin / 4;
+        if size > MARGIN_REQUEST_BYTES_MAX {
+            third.min(headroom)
+        } else {
+            third
+        }
     }
 
     fn book_in(&self, account: &Account, bytes: u64, room: u64) -> Option<Booking> {
@@ -95,22 +135,10 @@ impl Ceiling {
     }
 }
 
-fn request_bytes(size: u64) -> u64 {
-    size * COPIES_PER_REQUEST + FLAT_CHARGE_BYTES
-}
-
-fn room_for(size: u64, headroom: u64, with_margin: u64) -> u64 {
-    if size > MARGIN_REQUEST_BYTES_MAX {
-        headroom
-    } else {
-        with_margin
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ceiling::MIB;
+    use crate::ceiling::{LogShare, MIB};
 
     fn count(book: impl Fn() -> Option<Booking>) -> usize {
         let all: Vec<_> = std::iter::from_fn(book).take(1_000_000).collect();
@@ -130,6 +158,18 @@ mod tests {
             assert_eq!(count(|| ceiling.book_request(size)), here);
             assert_eq!(count(|| ceiling.book_for_followers(size, 0)), for_followers);
         }
+    }
+
+    #[test]
+    fn guesses_and_leaders_take_only_their_parts_of_the_room() {
+        let ceiling = Arc::new(Ceiling::within(128 * MIB));
+        assert_eq!(count(|| ceiling.book_guess(12 * MIB)), 5);
+        assert_eq!(count(|| ceiling.book_for_followers(4 * MIB, 108 * MIB)), 3);
+        assert!(!ceiling.is_too_near_for(16 * MIB));
+        let _log = LogShare::new(Arc::clone(&ceiling));
+        assert!(ceiling.is_too_near_for(16 * MIB) && !ceiling.is_too_near_for(8 * MIB));
+        ceiling.record(ceiling.bytes());
+        assert_eq!(count(|| ceiling.book_guess(12 * MIB)), 1);
     }
 
     #[test]

@@ -21,7 +21,10 @@ use tokio::sync::watch;
 
 use self::booking::Account;
 pub use self::{
-    booking::{Booking, COPIES_PER_REQUEST, FLAT_CHARGE_BYTES, SMALL_BOOKING_BYTES},
+    booking::{
+        Booking, COPIES_PER_REQUEST, FLAT_CHARGE_BYTES, MARGIN_REQUEST_BYTES_MAX,
+        SMALL_BOOKING_BYTES,
+    },
     log_share::LogShare,
     pressure::{Measure, Pressure},
     shares::{Counted, Pool, Share},

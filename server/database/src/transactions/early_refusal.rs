@@ -64,7 +64,7 @@ impl<S: Shards> Transactions<S> {
         if memory.pressure.calls_for(Measure::REFUSE_TRANSACTIONS) && spec.body.has_writes() {
             return Some(Error::Overloaded);
         }
-        let sets_values = spec.body.sets_values() && !spec.body.creates_lock();
+        let sets_values = spec.body.sets_values() && !spec.body.may_exceed_limit();
         if memory.refuses_outcomes(!sets_values)
             && home.is_some_and(|home| self.full_homes.lock().contains(&home))
         {

@@ -4,7 +4,7 @@ use trandb_common::{Key, limits};
 
 use super::Shard;
 use crate::{
-    Command, Extension, Mutation, SessionStep, TransactionOps, Update,
+    Command, Extension, Mutation, SessionStep, TransactionOps,
     store::{
         entry::{
             DEADLINE_BYTES, ENTRY_BYTES_MAX, entry_bytes, stored_bytes, written_bytes,
@@ -15,7 +15,7 @@ use crate::{
     transactions::{
         attempts::{FINALIZED_BYTES, predicate_lock_bytes, prepared_bytes},
         outcomes::record_bytes,
-        transaction::creates_lock,
+        transaction::{creates_lock, is_short_lived},
     },
 };
 
@@ -159,19 +159,37 @@ impl Shard {
         }
     }
 
-    /// Whether `command` opens a session, or creates one small key with a time to live or with a session.
-    pub fn takes_lock(command: &Command) -> bool {
-        let has_session = command.extension().is_some_and(|it| joined_bytes(it) > 0);
+    /// Whether `command` may exceed the memory limit: it opens a session, takes a small lock, or writes under a claim.
+    pub fn may_exceed_limit(command: &Command) -> bool {
+        let predicates = command.extension().map(|it| &*it.predicates);
         let is_lock = match command.unstamped() {
             Command::Session(_) => true,
             Command::Write(write) => {
-                write.condition.if_none_match.is_some() && write.mutation.ttl().is_some()
+                write.condition.if_none_match.is_some() && is_short_lived(&write.mutation)
             }
-            Command::Prepare(prepare) => creates_lock(&prepare.part, has_session),
-            Command::Commit(commit) => creates_lock(&commit.part, has_session),
+            Command::Prepare(prepare) => creates_lock(&prepare.part, predicates),
+            Command::Commit(commit) => creates_lock(&commit.part, predicates),
             _ => false,
         };
-        is_lock && Self::growth_max(command) <= LOCK_BYTES_MAX
+        (is_lock && Self::growth_max(command) <= LOCK_BYTES_MAX)
+            || predicates.is_some_and(|it| it.claim().is_some())
+    }
+
+    /// The keys to which `command` appends.
+    pub fn appended_keys(command: &Command) -> impl Iterator<Item = &Key> {
+        let writes = match command.unstamped() {
+            Command::Write(write) => std::slice::from_ref(&write.mutation),
+            Command::Prepare(prepare) => &prepare.part.writes,
+            Command::Commit(commit) => &commit.part.writes,
+            _ => &[],
+        };
+        writes.iter().filter(|it| it.is_append()).map(Mutation::key)
+    }
+
+    /// The size of the values that the appends of `command` copy, in bytes.
+    pub fn copied_bytes(&self, command: &Command) -> u64 {
+        let entries = Self::appended_keys(command).filter_map(|key| self.entries.get(key));
+        entries.map(|entry| entry.value.len() as u64).sum()
     }
 
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).
@@ -229,13 +247,7 @@ impl Shard {
     }
 
     fn write_growth(&self, write: &Mutation) -> u64 {
-        if matches!(
-            write,
-            Mutation::Update {
-                update: Update::Append(_),
-                ..
-            }
-        ) {
+        if write.is_append() {
             return written_bytes(write);
         }
         let entry = stored_bytes(write.key(), written_value_bytes(write));

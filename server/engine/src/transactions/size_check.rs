@@ -15,8 +15,7 @@ use trandb_common::{
 };
 
 use crate::{
-    Input, Layout, LogTime, Mutation, PartSize, Query, ShardId, TransactionOps, Update,
-    ValidTransaction,
+    Input, Layout, LogTime, Mutation, PartSize, Query, ShardId, TransactionOps, ValidTransaction,
 };
 
 /// The multiple of a limit up to which the check refuses nothing.
@@ -55,15 +54,7 @@ pub(crate) fn whole_ranges(predicates: &Predicates) -> impl Iterator<Item = Whol
 
 /// The keys whose values are results.
 fn returned_keys(operations: &TransactionOps) -> impl Iterator<Item = &Key> {
-    let is_append = |write: &&Mutation| {
-        matches!(
-            write,
-            Mutation::Update {
-                update: Update::Append(_),
-                ..
-            }
-        )
-    };
+    let is_append = |write: &&Mutation| write.is_append();
     operations.reads.iter().chain(
         operations
             .writes

@@ -48,6 +48,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
+    time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
@@ -238,10 +239,11 @@ impl ValidTransaction {
         self.operations.writes.iter().any(Mutation::sets_value)
     }
 
-    /// Whether the transaction creates one key with a time to live or with a session.
-    pub fn creates_lock(&self) -> bool {
-        let has_session = self.predicates().is_some_and(|it| it.joins().count() > 0);
-        creates_lock(&self.operations, has_session)
+    /// Whether the transaction [may exceed the memory limit](crate::Shard::may_exceed_limit), if it is small enough.
+    pub fn may_exceed_limit(&self) -> bool {
+        let predicates = self.predicates().map(Arc::as_ref);
+        creates_lock(&self.operations, predicates)
+            || predicates.is_some_and(|it| it.claim().is_some())
     }
 
     /// Whether the transaction returns more than the versions of its writes.
@@ -403,12 +405,20 @@ fn hash_bytes(hash: &mut Sha256, bytes: &[u8]) {
     hash.update(bytes);
 }
 
-/// See [`ValidTransaction::creates_lock`].
-pub(crate) fn creates_lock(operations: &TransactionOps, has_session: bool) -> bool {
+/// Whether the operations create one key, under a session or with a short time to live.
+pub(crate) fn creates_lock(operations: &TransactionOps, predicates: Option<&Predicates>) -> bool {
     let ([check], [write]) = (&operations.checks[..], &operations.writes[..]) else {
         return false;
     };
-    check.version.is_none() && check.key == *write.key() && (has_session || write.ttl().is_some())
+    let has_session = predicates.is_some_and(|it| it.joins().count() > 0);
+    check.version.is_none() && check.key == *write.key() && (has_session || is_short_lived(write))
+}
+
+/// Keys that live longer, such as those that detect duplicates, would occupy the reserve of locks.
+pub(crate) fn is_short_lived(write: &Mutation) -> bool {
+    write
+        .ttl()
+        .is_some_and(|ttl| Duration::from(ttl) <= Duration::from_mins(1))
 }
 
 #[cfg(test)]

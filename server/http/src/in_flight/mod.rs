@@ -207,7 +207,8 @@ impl InFlightBytes {
             let most = estimate.known_bytes + demand.range_bytes_max(database).await;
             booked = booked.max(most.min(TRANSACTION_BYTES_MAX as u64));
         }
-        permit.large().result = Some(self.poll_for_room(|| self.book_result(booked)).await);
+        let book = || self.ceiling.book_guess(booked * COPIES_PER_REQUEST);
+        permit.large().result = Some(self.poll_for_room(book).await);
         Ok(())
     }
 

@@ -139,7 +139,7 @@ async fn results_share_the_headroom() {
     let (ceiling, up) = (Arc::new(Ceiling::at(100 * MIB)), append("up"));
     let in_flight = InFlightBytes::under(Arc::clone(&ceiling), 1024 * MIB);
     let _bodies = in_flight.force_acquire(4 * MIB);
-    for (used, count) in [(60, 4), (100, 1), (104, 0)] {
+    for (used, count) in [(60, 2), (100, 1), (104, 0)] {
         ceiling.record(used * MIB);
         assert_eq!(
             exhaust(&in_flight, Demand::of_write(&up)).await.0.len(),

@@ -13,7 +13,9 @@ use trandb_database::{
     transactions::{Committed, Error, TransactionSpec},
     watch::Selection,
 };
-use trandb_engine::{Mutation, Shard, TransactionOps, ValidTransaction};
+use trandb_engine::{
+    Command, Condition, LogTime, Mutation, Shard, TimedWrite, TransactionOps, ValidTransaction,
+};
 use trandb_storage::{Fsync, SnapshotError};
 
 use super::{
@@ -461,15 +463,41 @@ async fn overwrites_are_booked_on_each_node_that_holds_them() {
     let leader = (0..3).find(leads).expect("a leader");
     let follower = (leader + 1) % 3;
 
-    ceilings[follower].record(ceilings[follower].bytes());
+    ceilings[follower].record(ceilings[follower].bytes() - (64 << 10));
     sleep(Duration::from_secs(2)).await;
     let replies = join_all((0..30).map(|_| overwrite(leader))).await;
     assert_eq!(replies.iter().flatten().count(), 4);
     assert!(overwrite(follower).await.is_ok(), "the bookings have ended");
 
+    let append = &Command::Write(Box::new(TimedWrite {
+        mutation: Mutation::Update {
+            key: key("k"),
+            update: Update::Append(value("v")),
+            ttl: None,
+        },
+        condition: Condition::default(),
+        now: LogTime(0),
+    }));
+    let appends = (0..30).map(|_| cluster.router(leader).execute(SHARD, append, after(5)));
+    assert!((1..=4).contains(&join_all(appends).await.iter().flatten().count()));
+
     ceilings[leader].record(ceilings[leader].total());
     assert!(overwrite(follower).await.is_err());
     cluster.write(follower, "k", "small").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_writes_stay_below_the_memory_limit() {
+    let cluster = Cluster::new(3).with(|config| config.memory_limit = 1 << 20);
+    let cluster = cluster.run().await;
+    cluster.write(0, "k", "v").await;
+    let leads = |at: &usize| cluster.router(*at).is_leader_of(SHARD);
+    let leader = (0..3).find(leads).expect("a leader");
+    let puts = (0..30).map(|number| put(&number.to_string(), &"v".repeat(200_000)));
+    let execute = async |put| cluster.router(leader).execute(SHARD, &put, after(5)).await;
+    join_all(puts.map(execute)).await;
+    let stored = cluster.node(leader).memory_report().used.stored;
+    assert!((800_000..=1 << 20).contains(&stored), "{stored}");
 }
 
 #[tokio::test(start_paused = true)]

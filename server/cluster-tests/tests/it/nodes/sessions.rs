@@ -159,8 +159,7 @@ async fn sessions_end_with_full_memory() {
     let [database, ..] = &cluster.serve_three().await;
     let [closed, expiring] = open_two(database).await;
     cluster.fill_memory(database, 0).await;
-    let refused = try_open(database, LONG_TTL).await;
-    assert!(matches!(refused, Err(Error::MemoryFull { .. })));
+    try_open(database, LONG_TTL).await.expect("the reserve");
     closed.assert_works(database).await;
     expiring.assert_expires(database).await;
 }

@@ -7,7 +7,6 @@ use tokio::time::Instant;
 use trandb_common::{Key, TransactionId, limits::ATTEMPT_GRACE};
 use trandb_engine::{
     AttemptId, Command, ListQuery, LogTime, Mutation, Query, SessionQuery, Shard, TransactionOps,
-    Update,
 };
 
 use crate::group::StateMachine as _;
@@ -101,11 +100,7 @@ impl ShardRequest {
     }
 }
 
-pub(crate) fn is_append(write: &Mutation) -> bool {
-    matches!(write, Mutation::Update { update, .. } if matches!(update, Update::Append(_)))
-}
-
 /// Whether the results of `part` have values of any size.
 pub(crate) fn returns_values(part: &TransactionOps) -> bool {
-    !part.reads.is_empty() || part.writes.iter().any(is_append)
+    !part.reads.is_empty() || part.writes.iter().any(Mutation::is_append)
 }

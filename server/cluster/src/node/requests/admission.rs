@@ -9,7 +9,11 @@
 use std::{collections::BTreeSet, iter, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
-use trandb_database::{ceiling::Booking, log_space::reserve_divisor, memory::MemoryReport};
+use trandb_database::{
+    ceiling::{Booking, MARGIN_REQUEST_BYTES_MAX},
+    log_space::reserve_divisor,
+    memory::MemoryReport,
+};
 use trandb_engine::{Command, NodeRoom, Shard};
 use trandb_storage::{DiskFull, Reservation};
 
@@ -85,14 +89,18 @@ impl AdmissionControl {
         group: &RaftGroup<Replica>,
         command: &Command,
     ) -> Result<Booking, RouteError> {
+        let mut size = booked_size(command, Shard::command_bytes(command) as u64);
+        if Shard::appended_keys(command).next().is_some() {
+            size += group.read_with(|replica| replica.shard().copied_bytes(command));
+        }
         // The exact growth and the voters take lookups, so upper bounds come first.
-        let upper_bound = self.book_at(|_| true, command, Shard::growth_max(command), 0);
+        let upper_bound = self.book_at(|_| true, size, Shard::growth_max(command), 0);
         upper_bound.or_else(|_| {
             let status = group.status();
             let growth = group.read_with(|replica| replica.shard().growth(command));
             let excess = self.local_memory.budget.excess_for(command);
             let is_voter = |node| status.membership.is_voter(node);
-            let booked = self.book_at(is_voter, command, growth, excess);
+            let booked = self.book_at(is_voter, size, growth, excess);
             // Only the leader knows the current voters.
             booked.map_err(|error| match status.role {
                 Role::Leader => RouteError::Failed(error),
@@ -104,25 +112,36 @@ impl AdmissionControl {
     fn book_at(
         &self,
         is_voter: impl Fn(NodeId) -> bool,
-        command: &Command,
+        size: u64,
         growth: u64,
         excess: u64,
     ) -> Result<Booking, RequestError> {
         let (peers, stored) = (self.peer_memory.read(), self.local_memory.stored());
         let voters = || peers.iter().filter(|(node, _)| is_voter(**node));
-        let mut usages =
-            iter::once(self.local_memory.usage()).chain(voters().map(|(_, it)| it.usage));
-        let is_short =
-            |it: &MemoryUsage| growth > it.limit.saturating_add(excess).saturating_sub(it.used);
-        if let Some(MemoryUsage { limit, used }) = usages.find(is_short) {
+        let usages = iter::once(self.local_memory.usage()).chain(voters().map(|(_, it)| it.usage));
+        let free = |it: &MemoryUsage| it.limit.saturating_add(excess).saturating_sub(it.used);
+        let fullest = usages.min_by_key(free).expect("this node");
+        let ceiling = self.local_memory.budget.ceiling();
+        if growth > free(&fullest) || ceiling.is_too_near_for(size) {
+            let MemoryUsage { limit, used } = fullest;
             return Err(RequestError::MemoryFull { limit, used });
         }
         let headrooms = voters().map(|(_, peer)| peer.headroom_at(stored));
         let headroom = headrooms.min().unwrap_or(u64::MAX);
-        let ceiling = self.local_memory.budget.ceiling();
-        let booking = ceiling.book_for_followers(Shard::command_bytes(command) as u64, headroom);
-        let fits = growth <= headroom.min(ceiling.headroom());
+        let unclaimed = free(&fullest).saturating_sub(ceiling.proposed_bytes());
+        let fits = growth <= unclaimed.min(headroom).min(ceiling.headroom());
+        let booking = ceiling.book_for_followers(size, headroom);
         // Other requests may end, and the next reports may show more room.
         booking.filter(|_| fits).ok_or(RequestError::Overloaded)
+    }
+}
+
+/// The size with which a `command` of `bytes` is booked. One without values must fit even at the ceiling: a session ends
+/// by one transaction, however many keys it has.
+pub(crate) fn booked_size(command: &Command, bytes: u64) -> u64 {
+    if Shard::writes_values(command) {
+        bytes
+    } else {
+        bytes.min(MARGIN_REQUEST_BYTES_MAX)
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     limits::{BATCH_DEADLINE_SPREAD, BATCH_QUEUE_MAX},
     node::messages::{
         request_error::RequestError,
-        shard_request::{ShardRequest, is_append, returns_values},
+        shard_request::{ShardRequest, returns_values},
         shard_response::ShardResponse,
     },
 };
@@ -95,7 +95,7 @@ pub(crate) fn may_share_batch(request: &ShardRequest) -> bool {
         | Command::Enqueue { .. }
         | Command::Dequeue { .. }
         | Command::Forget(_) => true,
-        Command::Write(write) => !is_append(&write.mutation),
+        Command::Write(write) => !write.mutation.is_append(),
         Command::Prepare(prepare) => !returns_values(&prepare.part),
         Command::Commit(commit) => !returns_values(&commit.part),
         _ => false,
