@@ -29,6 +29,8 @@ PREPARATION_SECONDS = 120
 LEVELS = (0.6, 0.85, 0.9, 0.95, 0.95, 1.2)
 """The stored share of the memory limit when a round begins. A share above 1 means: until the server refuses."""
 REFILL_MIN = 0.8
+REPLICA_BYTES = 128 << 10
+"""The memory of an empty replica. With many shards in a small container, it leaves less for the refill."""
 REFILL_SIZES = (70, 700, 7000, 20_000, 300_000)
 REFILL_PATIENCE_SECONDS = 30
 """The server may take this long to make freed memory usable."""
@@ -105,8 +107,9 @@ def check_refill(phase: Phase, data: Dataset) -> None:
     best, last_progress = 0.0, time.monotonic()
     while True:
         data.fill(phase, 1.2, size)
-        trial.refilled = share = measure_fullness(trial)[0]
-        if share >= REFILL_MIN:
+        share, limit = measure_fullness(trial)
+        trial.refilled = share
+        if share >= REFILL_MIN - (trial.plan.nodes > 1) * trial.plan.shards * REPLICA_BYTES / limit:
             return
         if share > best + 0.005:
             best, last_progress = share, time.monotonic()

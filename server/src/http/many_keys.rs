@@ -83,7 +83,7 @@ pub(super) async fn get<S: Shards>(
     // The result of a stale read waits for nothing, so it needs no room.
     let demand = Demand::of_transaction(&body, false).filter(|_| stale.is_none());
     let mut permit = inner.in_flight.empty_permit();
-    permit.book_work(keys.len())?;
+    permit.book_work(keys.iter())?;
     inner.in_flight.admit(&mut permit, database, demand).await?;
     let (found, page) = match (stale, snapshot, range) {
         (Some(result), ..) => result,

@@ -136,7 +136,7 @@ async fn run<S: Shards>(
         .map(|id| inner.database.receipt(id, &body.home_key()));
     let in_flight = &inner.in_flight;
     let room = async {
-        permit.book_work(body.keys().count())?;
+        permit.book_work(body.keys())?;
         in_flight.check_leaders(&inner.database, body.keys(), Some(&body))?;
         in_flight
             .admit(

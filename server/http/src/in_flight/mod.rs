@@ -50,8 +50,11 @@ const RESERVE_DIVISOR: u64 = 2;
 /// A body is small up to this fraction of the limit.
 const SMALL_BODY_DIVISOR: u64 = 1024;
 
-/// An upper bound of the memory that a running transaction takes for each of its keys, in bytes.
-const WORK_BYTES_PER_KEY: u64 = 1024;
+/// The least memory that a running transaction takes for each of its keys, in bytes.
+const WORK_BYTES_PER_KEY: usize = 1024;
+
+/// A long key takes this multiple of its size, in the parts of a transaction and in their locks.
+const COPIES_PER_KEY: usize = 6;
 
 /// The bytes in flight and their limit.
 #[derive(Debug)]
@@ -404,10 +407,11 @@ impl Permit {
         }
     }
 
-    /// Books the memory for the work on a transaction with this many `keys`, until its result is known. That is about ten
-    /// times the size of its body, if the values are small. The flat charge of the body covers the first keys.
-    pub fn book_work(&mut self, keys: usize) -> Result<(), NoRoom> {
-        let bytes = (keys as u64 * WORK_BYTES_PER_KEY).saturating_sub(FLAT_CHARGE_BYTES);
+    /// Books the memory for the work on the `keys` of a transaction, until its result is known. The flat charge of the
+    /// body covers the first keys.
+    pub fn book_work<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), NoRoom> {
+        let work = keys.map(|key| WORK_BYTES_PER_KEY.max(COPIES_PER_KEY * key.as_bytes().len()));
+        let bytes = (work.sum::<usize>() as u64).saturating_sub(FLAT_CHARGE_BYTES);
         if bytes > 0 {
             self.large().work = Some(self.counter.ceiling.book(bytes).ok_or(NoRoom::Full)?);
         }

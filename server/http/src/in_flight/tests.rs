@@ -253,10 +253,18 @@ fn work_on_many_keys_fits_below_the_ceiling_until_it_ends() {
     let ceiling = Arc::new(Ceiling::at(100 * MIB));
     ceiling.record(ceiling.bytes());
     let in_flight = InFlightBytes::under(ceiling, 64 * MIB);
-    let begin = |keys| {
+    let begin_with = |keys, bytes| {
+        let key = Key::try_from("k".repeat(bytes)).expect("legal");
         let mut permit = in_flight.empty_permit();
-        permit.book_work(keys).map(|()| permit)
+        let booked = permit.book_work(std::iter::repeat_n(&key, keys));
+        booked.map(|()| permit)
     };
+    let begin = |keys| begin_with(keys, 1);
+    let long: Vec<_> = (0..100)
+        .map_while(|_| begin_with(1024, 1024).ok())
+        .collect();
+    assert_eq!(long.len(), 2);
+    drop(long);
     let mut running: Vec<_> = (0..100).map_while(|_| begin(1024).ok()).collect();
     assert_eq!(running.len(), 15);
     assert!(begin(20).is_ok() && begin(200).is_err());
