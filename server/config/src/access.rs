@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use clap::{Args, builder::FalseyValueParser};
+use clap::Args;
 use reqwest::Url;
 use rustls::pki_types::DnsName;
 use trandb_security::{
@@ -88,7 +88,7 @@ pub struct AccessFlags {
     pub audit_log: Option<PathBuf>,
 
     /// Do not warn about missing TLS or tokens
-    #[arg(long, env = "TRANDB_INSECURE", value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "TRANDB_INSECURE", value_parser = crate::words::switch)]
     pub insecure: bool,
 }
 

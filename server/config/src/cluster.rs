@@ -87,14 +87,14 @@ pub struct ClusterFlags {
     ///
     /// Reads then rely on clocks. They may be stale if this node's clock stands still, as in a
     /// suspended virtual machine, or runs more than 20 % slower than that of a peer.
-    #[arg(long, env = "TRANDB_READ_LEASE", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "TRANDB_READ_LEASE", value_parser = crate::words::switch)]
     pub read_lease: bool,
 
     /// Keep the cluster at its current protocol version, so that you can roll back to the previous release
     ///
     /// The cluster moves to a newer protocol version once all nodes support that version and no node has this flag.
     /// A recovery raises the version despite the flag.
-    #[arg(long, env = "TRANDB_HOLD_VERSION", value_parser = clap::builder::FalseyValueParser::new())]
+    #[arg(long, env = "TRANDB_HOLD_VERSION", value_parser = crate::words::switch)]
     pub hold_version: bool,
 }
 

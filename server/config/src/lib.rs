@@ -13,6 +13,7 @@ mod memory;
 mod telemetry;
 mod testing;
 mod variables;
+mod words;
 
 use std::{
     env,
@@ -275,7 +276,8 @@ pub struct Config {
         long,
         env = "TRANDB_LOG",
         value_name = "FILTER",
-        default_value = "info,openraft=off"
+        default_value = "info,openraft=off",
+        value_parser = words::log_filter
     )]
     #[arg(help_heading = headings::LOGS)]
     pub log: String,

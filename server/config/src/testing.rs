@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::ensure;
 use clap::{
     Args,
-    builder::{FalseyValueParser, PathBufValueParser, TypedValueParser as _},
+    builder::{PathBufValueParser, TypedValueParser as _},
 };
 
 use super::Config;
@@ -22,7 +22,7 @@ pub struct TestingFlags {
 
     /// Act as a test double, never for real data: requests may ask for faults with the header
     /// Trandb-Test, and POST /testing/reset removes all keys
-    #[arg(long, env = "TRANDB_TESTING", value_parser = FalseyValueParser::new())]
+    #[arg(long, env = "TRANDB_TESTING", value_parser = crate::words::switch)]
     pub testing: bool,
 
     /// With --testing, inject faults into a percentage of the requests for keys. Example:
