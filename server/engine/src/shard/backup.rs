@@ -2,7 +2,8 @@
 //!
 //! A backup is a read-only transaction under two-phase locking, with a shared lock on each whole shard:
 //!
-//! 1. `Lock` blocks new writes. It is granted once all prepared writes are finalized.
+//! 1. `Lock` blocks new writes. It is granted once all prepared writes are finalized, and no other lock keeps a key
+//!    from expiring.
 //! 2. When all shards have granted it, no entry changes anywhere and no transaction is half applied.
 //! 3. `Read` starts an [undo log](crate::store::undo_log) and releases the lock. It fails if the lock was lost.
 //!
@@ -59,9 +60,9 @@ impl Shard {
                     blocks_writes: true,
                 });
                 self.backup_moment = Some(self.steady_time());
-                self.attempts
-                    .writers()
-                    .next()
+                let holder = self.attempts.writers().next();
+                holder
+                    .or_else(|| self.holder_of_due_key())
                     .map_or(Reply::Ack, |holder| Reply::Busy { holder })
             }
             (BackupStep::Read, None) => expired,
@@ -83,6 +84,20 @@ impl Shard {
                 Reply::Finalized
             }
         }
+    }
+
+    /// A transaction or a view that has locked a key before it fell due. A backup leaves that key out, so it must come
+    /// after the holder in the serial order.
+    fn holder_of_due_key(&self) -> Option<AttemptId> {
+        let now = self.steady_time();
+        let is_due = |key: &&Key| self.entries.get(key).is_some_and(|it| it.is_due(now));
+        if let Some(key) = self.locks.by_key().keys().find(is_due) {
+            return self.locks.key_holder(key);
+        }
+        self.locks.ranges().iter().find_map(|(holder, ranges)| {
+            let has_due_key = !self.due_in(&ranges.iter(), now).is_empty();
+            (has_due_key && !self.is_waiting_view(*holder)).then_some(*holder)
+        })
     }
 
     /// Frees the old values that this replica keeps for a backup. It can no longer serve that backup.
@@ -148,9 +163,11 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use crate::{
         Command, Condition, Decision, Finalize, Mutation, Prepare, ShardId, SnapshotRestorer,
-        TimedWrite, TransactionId, TransactionOps,
+        TimedWrite, TransactionId, TransactionOps, ViewCommand, ViewStep,
     };
 
     use super::{
@@ -230,7 +247,7 @@ mod tests {
     #[test]
     fn times_to_live_are_those_of_the_lock() {
         let mut shard = Shard::new(1);
-        let seconds = |seconds| Ttl::rounded_up(std::time::Duration::from_secs(seconds));
+        let seconds = |seconds| Ttl::rounded_up(Duration::from_secs(seconds));
         for (key, ttl) in [("due", 1), ("due later", 2), ("lasting", 9)] {
             let (key, value) = entry(key, "");
             let _ = shard.apply(&Command::Write(Box::new(TimedWrite {
@@ -279,6 +296,50 @@ mod tests {
             now: LogTime(0),
         }));
         assert_eq!(step(&mut shard, FIRST, Lock, 0), Reply::Ack);
+    }
+
+    #[test]
+    fn lock_waits_for_the_reader_of_a_due_key() {
+        let ((key, value), holder) = (entry("a", ""), AttemptId(7));
+        let (expires, ttl) = (LogTime(9_000), Ttl::rounded_up(Duration::from_secs(1)));
+        let view = |now| {
+            let (prefix, since) = (String::new(), now);
+            Command::View(Box::new(ViewCommand {
+                view: holder,
+                step: ViewStep::LockWithAge { prefix, since },
+                expires,
+                now,
+            }))
+        };
+        let lock = |now| {
+            Command::Backup(Backup {
+                attempt: FIRST,
+                step: Lock,
+                expires,
+                now: LogTime(now),
+            })
+        };
+        let mut shard = Shard::new(1);
+        let _ = shard.apply(&Command::Write(Box::new(TimedWrite {
+            mutation: Mutation::put(key.clone(), value, Some(ttl)),
+            condition: Condition::default(),
+            now: LogTime(0),
+        })));
+        let [mut of_key, mut of_view] = [shard.clone(), shard.clone()];
+        of_key.lock(holder, &[key], &[]).unwrap();
+        assert_eq!(of_view.apply(&view(LogTime(0))), Reply::Ack);
+        for mut locked in [of_key, of_view] {
+            assert_eq!(locked.apply(&lock(999)), Reply::Ack);
+            assert_eq!(locked.apply(&lock(1_000)), Reply::Busy { holder });
+        }
+
+        // A view that comes too late for the key waits for the backup. So the backup must not wait for it.
+        let _ = shard.apply(&lock(1_000));
+        assert_eq!(
+            shard.apply(&view(LogTime(1_000))),
+            Reply::Busy { holder: FIRST }
+        );
+        assert_eq!(shard.apply(&lock(1_001)), Reply::Ack);
     }
 
     #[test]

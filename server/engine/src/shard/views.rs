@@ -197,23 +197,21 @@ impl Shard {
         let due_keys = |shard: &Self| shard.due_in(&[range].into_iter(), due_by);
         let due = due_keys(self);
         due.first()?;
-        let is_waiting = |view: &View| {
-            matches!(
-                view.state,
-                State::Locked {
-                    is_granted: false,
-                    ..
-                }
-            )
-        };
-        let waiting = self.views.iter().filter(|(_, view)| is_waiting(view));
-        let waiting = waiting.map(|(id, _)| *id).chain([own]);
+        let views = self.views.keys().copied();
+        let waiting: Vec<_> = views.filter(|id| self.is_waiting_view(*id)).collect();
+        let waiting = waiting.into_iter().chain([own]);
         let passed: Vec<_> = waiting.map(|id| (id, self.locks.take_ranges(id))).collect();
         let holder = self.expire(&due);
         for (id, ranges) in passed {
             self.locks.acquire_ranges(id, ranges);
         }
         holder.or_else(|| (!due_keys(self).is_empty()).then_some(own))
+    }
+
+    /// Whether `id` is a view whose lock is not granted yet. Such a view has seen no key.
+    pub(super) fn is_waiting_view(&self, id: AttemptId) -> bool {
+        let state = self.views.get(&id).map(|view| view.state);
+        matches!(state, Some(State::Locked { is_granted, .. }) if !is_granted)
     }
 
     fn open_view(&mut self, id: AttemptId, ttl: Ttl) {
