@@ -232,8 +232,10 @@ impl<S: Shards> Driver<S> {
                 return self.last_error;
             }
             let input = self.next_input().await;
-            if let Machine::Coordinator(coordinator, _) = &mut self.machine {
-                coordinator.reroute(self.services.shards.layout());
+            if let Machine::Coordinator(coordinator, _) = &mut self.machine
+                && coordinator.reroute(self.services.shards.layout())
+            {
+                self.place = None;
             }
             let effects = self.machine.step(self.services.context.now(), input);
             self.advance(effects);

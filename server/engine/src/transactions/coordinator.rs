@@ -241,11 +241,16 @@ impl Coordinator {
     }
 
     /// Sends the later attempts to the shards of `layout`. Does nothing during an attempt.
-    pub fn reroute(&mut self, layout: Layout) {
-        if self.is_between_attempts() && layout != self.shards {
+    ///
+    /// Returns whether the layout has changed. The [waiter](Self::waiter) must then leave its queues: at a former home,
+    /// its reservation would block the transaction's own `Prepare`.
+    pub fn reroute(&mut self, layout: Layout) -> bool {
+        let is_new = self.is_between_attempts() && layout != self.shards;
+        if is_new {
             let body = &self.transaction.body;
             (self.shards, self.home, self.parts) = (layout, body.home(layout), body.parts(layout));
         }
+        is_new
     }
 
     fn is_between_attempts(&self) -> bool {
