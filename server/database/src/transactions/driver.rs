@@ -232,7 +232,9 @@ impl<S: Shards> Driver<S> {
                 return self.last_error;
             }
             let input = self.next_input().await;
+            // A preparation borrows the place in the lock queues.
             if let Machine::Coordinator(coordinator, _) = &mut self.machine
+                && self.preparation.is_none()
                 && coordinator.reroute(self.services.shards.layout())
             {
                 self.place = None;
