@@ -12,7 +12,7 @@ use trandb_engine::{
 
 use crate::{
     shards::{FIRST_ROUND_TIMEOUT, LATER_ROUND_TIMEOUT, ShardError, ShardQueries as _, Shards},
-    sync,
+    sync, task,
     transactions::TransactionContext,
 };
 
@@ -181,8 +181,8 @@ impl<S: Shards> BackupReader<S> {
 
 impl<S: Shards> Drop for BackupReader<S> {
     fn drop(&mut self) {
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(self.end(self.unread.clone()));
+        if tokio::runtime::Handle::try_current().is_ok() {
+            task::spawn(self.end(self.unread.clone()));
         }
     }
 }
