@@ -19,6 +19,10 @@ pub struct Restarts {
     /// The weak spots of the disk. A crash then waits for the next call at which one of them cuts the power.
     #[serde(default)]
     pub weak_spots: Option<WeakSpots>,
+    /// Whether a crash waits for a response that leaves before the log is synced, and whose kind no crash has followed
+    /// yet. Rare kinds of responses thus get as many crashes as frequent ones.
+    #[serde(default)]
+    pub is_aimed: bool,
 }
 
 /// The end of a process.
@@ -71,6 +75,7 @@ impl Restarts {
         Self {
             times: (0..12).map(crash).collect(),
             stop: Stop::Crash,
+            is_aimed: rng.bool(),
             ..Self::draw(rng)
         }
     }
@@ -93,6 +98,7 @@ impl Restarts {
             stop: if rng.bool() { Stop::Crash } else { Stop::Clean },
             log_bytes: *rng.choice(&[8 << 10, 1 << 30]).unwrap_or(&0),
             weak_spots: None,
+            is_aimed: false,
         }
     }
 }
@@ -101,6 +107,9 @@ impl fmt::Display for Restarts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stop, log_bytes) = (self.stop.name(), self.log_bytes);
         write!(f, "{stop}, {log_bytes} bytes of log: {:?}", self.times)?;
+        if self.is_aimed {
+            f.write_str(", aimed")?;
+        }
         (self.weak_spots).map_or(Ok(()), |spots| write!(f, ", {spots:?}"))
     }
 }

@@ -7,7 +7,7 @@
 //! An implementation of [`Shards`] may do all of this, so the server has to cope with it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     future::pending,
     sync::{
@@ -68,12 +68,27 @@ pub struct ShardFaults {
     /// Percentage of commands whose request or response is lost. Both are equally likely.
     #[serde(default, alias = "unknown_outcome_percent")]
     pub lost_percent: u8,
+    /// How a loss affects the next commands.
+    #[serde(default)]
+    pub losses: Losses,
     /// A shard that stays down.
     #[serde(default)]
     pub outage: Option<Outage>,
     /// The kinds of calls that have frequent faults.
     #[serde(default)]
     pub weak_spots: Option<WeakSpots>,
+}
+
+/// How the loss of a request or a response affects the next commands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Losses {
+    /// Not at all.
+    #[default]
+    Independent,
+    /// Only the steps of transactions are lost, and at most one of each attempt. The coordinator must make up for it.
+    Single,
+    /// The shard stays unavailable for a stall, as during an election. So the remedy for the loss fails too.
+    Failovers,
 }
 
 /// The requests that stall. A race needs one slow step beside fast steps.
@@ -124,9 +139,9 @@ impl ShardFaults {
         faults
     }
 
-    /// Whether no request has a reason to fail.
-    pub fn are_only_short_delays(&self) -> bool {
-        let delays = Self {
+    /// Whether the server must absorb the faults, so that no request has a reason to fail.
+    pub fn are_absorbed(&self) -> bool {
+        let mut absorbed = Self {
             decline_percent: self.decline_percent,
             pause_percent: self.pause_percent,
             pause_ms_max: self.pause_ms_max.min(5),
@@ -134,7 +149,10 @@ impl ShardFaults {
             stalled: self.stalled,
             ..Self::default()
         };
-        *self == delays
+        if self.losses == Losses::Single {
+            (absorbed.losses, absorbed.lost_percent) = (self.losses, self.lost_percent);
+        }
+        *self == absorbed
     }
 
     /// Whether there are no faults.
@@ -155,6 +173,7 @@ impl fmt::Display for ShardFaults {
             coordinator_crash_percent,
             unavailable_percent,
             lost_percent,
+            losses,
             outage,
             weak_spots,
         } = self;
@@ -177,6 +196,9 @@ impl fmt::Display for ShardFaults {
             if *percent > 0 {
                 write!(f, ", {what}: {percent} %")?;
             }
+        }
+        if *losses != Losses::default() {
+            write!(f, " ({losses:?})")?;
         }
         if let Some(spots) = weak_spots {
             write!(f, ", {spots:?}")?;
@@ -206,6 +228,10 @@ pub struct FaultInjector {
     rng: Arc<Mutex<Rng>>,
     crashed: Arc<Mutex<BTreeSet<AttemptId>>>,
     finalized: SharedState<BTreeSet<(ShardId, AttemptId)>>,
+    /// The attempts that have had a loss.
+    hit: SharedState<BTreeSet<AttemptId>>,
+    /// The end of each shard's last failover.
+    failover_ends: SharedState<BTreeMap<ShardId, Instant>>,
     disabled: Arc<AtomicBool>,
     started: Instant,
     tally: Tally,
@@ -220,6 +246,8 @@ impl FaultInjector {
             rng: Arc::new(Mutex::new(rng)),
             crashed: Arc::default(),
             finalized: SharedState::default(),
+            hit: SharedState::default(),
+            failover_ends: SharedState::default(),
             disabled: Arc::default(),
             started: Instant::now(),
             tally,
@@ -365,8 +393,14 @@ impl FaultInjector {
         crashed.contains(&view.view)
     }
 
-    fn draw_unavailable(&self) -> bool {
-        let is_unavailable = self.occurs(self.faults.unavailable_percent);
+    fn is_failing_over(&self, shard: ShardId) -> bool {
+        let end = self.failover_ends.lock().get(&shard).copied();
+        self.faults.losses == Losses::Failovers && Some(Instant::now()) < end
+    }
+
+    fn draw_unavailable(&self, shard: ShardId) -> bool {
+        let is_unavailable =
+            self.is_failing_over(shard) || self.occurs(self.faults.unavailable_percent);
         if is_unavailable {
             self.tally.count("shard unavailable");
         }
@@ -374,11 +408,24 @@ impl FaultInjector {
     }
 
     /// Draws whether the request of a command is lost, or its response.
-    fn draw_loss(&self, command: &Command) -> Option<Loss> {
+    fn draw_loss(&self, shard: ShardId, command: &Command) -> Option<Loss> {
         if !self.occurs(self.faults.lost_percent) {
             return None;
         }
-        let (loss, name) = if self.rng().bool() {
+        let mut is_response = self.rng().bool();
+        match self.faults.losses {
+            Losses::Independent => {}
+            Losses::Single => {
+                self.hit.lock().insert(attempt_of(command)?).then_some(())?;
+                // Without an id, the home records no reason of a conflict. The client then gets a 503.
+                is_response &= Stalled::of(command) != Stalled::Commits;
+            }
+            Losses::Failovers => {
+                let end = Instant::now() + self.draw_stall();
+                self.failover_ends.lock().insert(shard, end);
+            }
+        }
+        let (loss, name) = if is_response {
             (Loss::ResponseLost, "shard response lost")
         } else {
             (Loss::RequestLost, "shard request lost")
@@ -419,10 +466,10 @@ impl FaultInjector {
         if only_advances_clock(command) {
             return execute.await;
         }
-        let reply = if self.has_lock_round_crashed(command) || self.draw_unavailable() {
+        let reply = if self.has_lock_round_crashed(command) || self.draw_unavailable(shard) {
             Err(ShardError::Unavailable)
         } else {
-            match self.draw_loss(command) {
+            match self.draw_loss(shard, command) {
                 None => execute.await,
                 Some(Loss::RequestLost) => {
                     self.deliver_late(inner, shard, command);
@@ -452,7 +499,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         self.reach(shard, deadline).await?;
         self.maybe_pause().await;
         self.maybe_stall(Stalled::Reads).await;
-        let read = if self.draw_unavailable() {
+        let read = if self.draw_unavailable(shard) {
             Err(ShardError::Unavailable)
         } else {
             inner.read(shard, key, deadline).await
@@ -502,7 +549,7 @@ impl<S: Shards> Hook<S> for FaultInjector {
         command: &Command,
     ) -> Option<Result<Reply, ShardError>> {
         let may_crash = self.faults.coordinator_crash_percent > 0 && attempt_of(command).is_some();
-        if may_crash || self.is_down(shard) || self.draw_decline() {
+        if may_crash || self.is_down(shard) || self.is_failing_over(shard) || self.draw_decline() {
             return None;
         }
         let reply = inner.try_execute(shard, command)?;

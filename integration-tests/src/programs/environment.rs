@@ -1,6 +1,6 @@
 //! What the judge may accept in the run of a scenario.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use trandb_engine::Limit;
 use trandb_model::{
@@ -11,12 +11,15 @@ use trandb_model::{
 
 use super::Clock;
 use crate::{
-    faults::{outage, restarts::Restarts},
+    faults::{memory_pressure, outage, restarts::Restarts},
     scenario::{ClusterPlan, Operation, Scenario, Setup},
 };
 
 /// The manual allows about a second for a leader without a majority. Slow links add to that.
 const AGE_ERROR: Duration = Duration::from_millis(2_500);
+
+/// The time in which the participants of a transaction apply it, under the faults that a server absorbs.
+const FINALIZED_WITHIN: Duration = Duration::from_millis(200);
 
 pub(super) fn of(
     scenario: &Scenario,
@@ -34,17 +37,14 @@ pub(super) fn of(
     let has_small_budgets =
         scenario.setup != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
     let has_large_results = program.has(Feature::LargeValues) || program.has(Feature::ManyKeys);
+    // A node that is short of memory refuses to take entries into its logs.
+    let calm = calm(scenario, clock).filter(|_| !(is_cluster && has_small_budgets));
     Environment {
         tolerance: tolerance(scenario, is_cluster, clock),
         is_cluster,
         has_partitions: !program.partitions.is_empty(),
         has_faults: !is_calm,
-        is_only_slow: clock == Clock::Simulated
-            && !is_cluster
-            && scenario.shard_faults.are_only_short_delays()
-            && scenario.lock_contention.is_empty()
-            && scenario.restarts.is_none()
-            && !has_small_budgets,
+        calm: calm.clone().unwrap_or_default().into(),
         has_restarts: scenario.restarts.is_some() || is_cluster,
         has_short_pages: limits
             .get(Limit::PageBytes)
@@ -72,12 +72,27 @@ pub(super) fn of(
         age_error: plan
             .filter(|plan| !plan.holds_messages())
             .map(|_| AGE_ERROR),
+        // A node of a cluster books memory for the copies of an overwrite. Beyond the ceiling, no record has room.
+        memory_lag: (calm.is_some() && !is_cluster && !memory_pressure::has_waves(scenario))
+            .then_some(FINALIZED_WITHIN),
         limits: SizeLimits {
             appended_value_bytes: limits.get(Limit::AppendedValueBytes),
             session_keys: limits.get(Limit::SessionKeys),
             has_one_shard: !is_cluster && scenario.setup.shards == 1,
         },
     }
+}
+
+fn calm(scenario: &Scenario, clock: Clock) -> Option<Range<Duration>> {
+    let is_absorbed = clock == Clock::Simulated
+        && scenario.shard_faults.are_absorbed()
+        && scenario.lock_contention.is_empty()
+        && scenario.restarts.is_none()
+        // A request that finds no room in a lock queue may starve.
+        && scenario.limits.get(Limit::LockQueueBytes).is_none();
+    let plan = scenario.cluster_plan.as_ref();
+    let calm = plan.map_or(Some(Duration::ZERO..Duration::MAX), ClusterPlan::calm);
+    calm.filter(|_| is_absorbed)
 }
 
 fn tolerance(scenario: &Scenario, is_cluster: bool, clock: Clock) -> Tolerance {

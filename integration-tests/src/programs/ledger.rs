@@ -1,11 +1,15 @@
-//! The clients of a deployment's [ledger](trandb_simulation::ledger). They send its calls in HTTP.
+//! The clients of a simulated cluster's [ledger](trandb_simulation::ledger). They send its calls in HTTP.
 
 use std::time::Duration;
 
 use fastrand::Rng;
-use futures_util::future::{try_join, try_join_all};
+use futures_util::{
+    TryStreamExt as _,
+    future::{try_join, try_join_all},
+    stream,
+};
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 use trandb_model::api::{
@@ -18,7 +22,10 @@ use trandb_simulation::{
 };
 
 use super::Stage;
-use crate::faults::network::{Backend, Upload};
+use crate::{
+    counts::Tally,
+    faults::network::{Backend, Upload},
+};
 
 /// Enough counters for some in each shard.
 pub(crate) const COUNTERS: usize = 12;
@@ -29,8 +36,11 @@ const PAUSE_MS_MAX: u64 = 1_500;
 /// The time after which a response counts as lost.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A write that takes longer may have waited for a new leader.
-const SLOW_WRITE: Duration = Duration::from_millis(200);
+/// The tally of a write at a new leader that all nodes were asked for.
+pub const NEW_LEADER_CHALLENGED: &str = "new leader challenged";
+
+/// A host that has just won an election, and a counter of its shard.
+pub(crate) type Challenge = (usize, usize);
 
 /// One client for each counter, and one for the locks and outcomes.
 pub(crate) struct LedgerClients<'a, D> {
@@ -49,6 +59,25 @@ impl<D: Backend> LedgerClients<'_, D> {
         let timed = self.send_timed_calls(rng.fork());
         let counters = (0..COUNTERS).map(|counter| self.raise_and_read(counter, rng.fork()));
         try_join(timed, try_join_all(counters)).await.map(drop)
+    }
+
+    /// Writes at each new leader, and then reads at all nodes. A deposed leader may not know of its successor yet.
+    pub(crate) async fn challenge(
+        &self,
+        mut challenges: mpsc::UnboundedReceiver<Challenge>,
+        tally: &Tally,
+    ) -> Result<(), String> {
+        let challenges =
+            stream::poll_fn(|context| challenges.poll_recv(context).map(|it| it.map(Ok)));
+        let challenge = async |(leader, counter): Challenge| {
+            if self.send(leader, self.ledger.raise(counter, now())).await? {
+                tally.count(NEW_LEADER_CHALLENGED);
+                let read = |host| self.send(host, self.ledger.read(counter, now()));
+                try_join_all((1..=self.endpoints.len()).map(read)).await?;
+            }
+            Ok(())
+        };
+        challenges.try_for_each_concurrent(None, challenge).await
     }
 
     async fn send_timed_calls(&self, mut rng: Rng) -> Result<(), String> {
@@ -75,14 +104,12 @@ impl<D: Backend> LedgerClients<'_, D> {
             if !is_written {
                 continue;
             }
-            // A stale read is most likely right after a write, and at a leader that has just been deposed.
-            let (reader, is_slow) = (self.draw_host(&mut rng), now() > sent_at + SLOW_WRITE);
-            let readers = (1..=self.endpoints.len()).filter(|host| is_slow || *host == reader);
-            let reads = readers.map(|host| match rng.u8(..10) {
-                0 => self.send(host, self.ledger.list(counter, now())),
-                _ => self.send(host, self.ledger.read(counter, now())),
-            });
-            try_join_all(reads).await?;
+            // A stale read is most likely right after a write.
+            let read = match rng.u8(..10) {
+                0 => self.ledger.list(counter, now()),
+                _ => self.ledger.read(counter, now()),
+            };
+            self.send(self.draw_host(&mut rng), read).await?;
             if is_last {
                 return Ok(());
             }

@@ -37,9 +37,10 @@ use trandb_server::http::Layers;
 use twox_hash::XxHash3_64;
 
 use self::driver::Driver;
-pub(crate) use self::ledger::{COUNTERS, LedgerClients};
+pub(crate) use self::ledger::{COUNTERS, Challenge, LedgerClients};
 pub use self::{
     copies::{PROMOTED, RESTORED},
+    ledger::NEW_LEADER_CHALLENGED,
     races::{race_on_cluster, race_on_single_server},
     target::{FOREIGN_WRITE_REFUSED, TARGET_RESTARTED},
 };
@@ -315,6 +316,12 @@ fn with_program(seed: Seed, mut program: Program) -> Scenario {
     scenario
 }
 
+/// Whether one database serves the requests and runs the maintenance, as in a real server. Only then does the maintenance
+/// get the work that requests leave to it. Harder faults would end the maintenance for good, so it then has its own.
+pub(crate) fn has_one_database(scenario: &Scenario) -> bool {
+    scenario.program.is_some() && scenario.shard_faults.are_absorbed()
+}
+
 /// The layers of a service: the model's tokens, if the scenario uses them.
 pub(crate) fn layers(scenario: &Scenario) -> Layers {
     let has = |feature| scenario.program.as_ref().is_some_and(|it| it.has(feature));
@@ -432,9 +439,11 @@ async fn run_and_judge<D: Backend>(driver: Driver<'_, D>, tally: &Tally) -> Resu
         return Ok(());
     };
     tally.cover(coverage::of_history(&history));
-    // `just planted --programs` compares the digests of a seed with and without a bug.
+    // `just planted --programs` compares the digests of a seed with and without a bug. They leave out the copies, whose
+    // versions depend on random ids.
     if env::var_os("PLANTED_BUG").is_some() {
-        let digest = XxHash3_64::oneshot(format!("{history:?}").as_bytes());
+        let observed = (&history.records, &history.events, &history.watches);
+        let digest = XxHash3_64::oneshot(format!("{observed:?}").as_bytes());
         println!("history: digest {digest:x}");
     }
     judge(&history)

@@ -1,5 +1,7 @@
 //! Races: programs with a [`Style`], whose calls overlap and stall between the shards.
 
+use std::time::Duration;
+
 use fastrand::Rng;
 use trandb_model::generator::{Choices, Feature, Program, Style};
 
@@ -10,12 +12,18 @@ use super::{
 use crate::{
     faults::{
         restarts::Restarts,
-        shards::{ShardFaults, Stalled},
+        shards::{Losses, ShardFaults, Stalled},
         weak_spots::WeakSpots,
     },
     scenario::{ClusterPlan, Scenario, Setup},
     seed::Seed,
 };
+
+/// A memory limit that only [ballast](crate::faults::memory_pressure) fills. Its change logs keep all events of a race.
+const ROOMY_MEMORY: u64 = 16 << 20;
+
+/// Most calls of a race are sent before this time.
+const EARLY_CALM: Duration = Duration::from_secs(5);
 
 /// The share of the races that have a feature, in percent. A call that is refused at once races with nothing.
 fn percent_with(feature: Feature) -> u8 {
@@ -71,13 +79,14 @@ pub fn race_on_single_server(seed: Seed) -> Scenario {
     let rng = &mut seed.rng("race");
     let mut scenario = race(seed, &[2, 3, 4, 8], Feature::Backups, rng);
     let faults = &mut scenario.shard_faults;
-    match rng.u8(..10) {
+    match rng.u8(..13) {
         0 | 1 => faults.stall_ms_max = pick(rng, &[200, 800]),
         2 | 3 => {
             faults.has_late_requests = true;
             faults.lost_percent = pick(rng, &[3, 15]);
             faults.unavailable_percent = pick(rng, &[0, 5]);
             faults.coordinator_crash_percent = pick(rng, &[0, 0, 1]);
+            faults.losses = pick(rng, &[Losses::Independent, Losses::Failovers]);
         }
         4 | 5 => scenario.restarts = Some(Restarts::draw_many(rng)),
         6 => {
@@ -88,6 +97,8 @@ pub fn race_on_single_server(seed: Seed) -> Scenario {
             }
         }
         7 => faults.weak_spots = Some(WeakSpots::draw(rng)),
+        8 => (faults.losses, faults.lost_percent) = (Losses::Single, 15),
+        9 | 10 => scenario.setup.memory_bytes_max = ROOMY_MEMORY,
         _ => {}
     }
     with_few_copies(with_weak_machines(scenario), rng)
@@ -99,6 +110,11 @@ pub fn race_on_cluster(seed: Seed) -> Scenario {
     let mut scenario = race(seed, &[1, 1, 2, 3], Feature::LargeValues, rng);
     scenario.shard_faults.stall_ms_max = pick(rng, &[0, 100, 300]);
     let plan = ClusterPlan::of_race(seed);
+    // Longer stalls would excuse any failure.
+    let is_soon_calm = plan.calm().is_some_and(|it| it.start < EARLY_CALM);
+    if is_soon_calm && rng.bool() {
+        scenario.shard_faults.stall_ms_max = 30;
+    }
     if let Some(program) = &mut scenario.program {
         // A call takes longer than on a single server.
         program.clients += 6;

@@ -82,7 +82,7 @@ impl<'a> ServiceUnderTest<'a> {
             self.run_clients(endpoint, backend).await;
             finish_requests().await;
             self.server.heal().await;
-            self.server.stop_maintenance();
+            self.server.stop_maintenance().await;
             self.audit().await
         };
         match timeout(RUN_TIME_MAX, running).await {

@@ -3,6 +3,7 @@
 //! Its tasks and requests have seeds, because it may run on the thread of a simulated cluster, as the target of a copy.
 
 use std::{
+    collections::BTreeSet,
     future::pending,
     sync::{
         Arc,
@@ -12,8 +13,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use http::{Request, Response};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use http::{Request, Response, StatusCode};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -21,7 +22,7 @@ use tokio::{
 };
 use trandb_client::{BodyStream, Endpoint, TransportError};
 use trandb_database::{
-    Database, shards::outcome_bytes, task::with_seed, transactions::TransactionContext,
+    Database, Shards as _, shards::outcome_bytes, task::with_seed, transactions::TransactionContext,
 };
 use trandb_engine::Layout;
 use trandb_local::{LocalShards, MemoryBudget, persistence};
@@ -57,6 +58,12 @@ const WEAK_DISK_TIME: Duration = Duration::from_secs(30);
 
 /// The longest wait of a crash for a call at a weak spot of the disk.
 const POWER_CUT_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The longest wait of an aimed crash for its response.
+const AIM_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The method and the route of a request, and the status of its response.
+type ResponseKind = (String, StatusCode);
 
 /// Wraps the shards of each process: for stores with deliberate bugs.
 pub(super) type WrapShards<'a> = &'a dyn Fn(LocalShards) -> ServerShards;
@@ -103,6 +110,8 @@ pub(crate) struct Port {
     app: watch::Sender<Option<[InProcessBackend; 2]>>,
     /// The number of requests so far. `u64::MAX` after the last one.
     requests: watch::Sender<u64>,
+    /// The kind of the last response.
+    responses: watch::Sender<ResponseKind>,
 }
 
 /// Runs the server of `scenario` with its restarts, until `clients` has ended. Returns its result, and whether the
@@ -178,10 +187,19 @@ impl<'a> SingleServer<'a> {
     }
 
     pub(super) fn start_maintenance(&mut self) {
-        let database = self.database(Duration::ZERO);
-        let maintain = async move { database.run_maintenance().await };
+        let (own, app) = (self.database(Duration::ZERO), self.process.app.clone());
+        let is_shared = programs::has_one_database(self.machine.scenario);
+        let maintain = async move {
+            let database = if is_shared { app.database() } else { &own };
+            database.run_maintenance().await;
+        };
         let seed = self.machine.scenario.seed.nth(self.machine.services);
         self.process.maintenance.spawn(with_seed(seed.0, maintain));
+        // The audit stops these tasks before it counts the memory.
+        self.process.maintenance.spawn(memory_pressure::add_ballast(
+            self.machine.scenario.clone(),
+            Arc::clone(&self.process.memory),
+        ));
     }
 
     /// Heals the weak spots. Then waits for their late commands, and for the maintenance that they have refused.
@@ -192,8 +210,8 @@ impl<'a> SingleServer<'a> {
         }
     }
 
-    pub(super) fn stop_maintenance(&mut self) {
-        self.process.maintenance.abort_all();
+    pub(super) async fn stop_maintenance(&mut self) {
+        self.process.maintenance.shutdown().await;
     }
 
     /// Carries out the restarts of the scenario.
@@ -202,6 +220,7 @@ impl<'a> SingleServer<'a> {
             stop,
             times,
             weak_spots,
+            is_aimed,
             ..
         }) = &self.machine.scenario.restarts
         else {
@@ -209,7 +228,7 @@ impl<'a> SingleServer<'a> {
         };
         let Instrumentation { tally, trace, .. } = self.machine.instrumentation;
         let mut requests = self.port.requests.subscribe();
-        let mut due = 0;
+        let (mut due, mut hit) = (0, BTreeSet::new());
         for restart in times {
             due += restart.requests;
             drop(requests.wait_for(|requests| *requests >= due).await);
@@ -224,6 +243,8 @@ impl<'a> SingleServer<'a> {
             if *stop == Stop::Crash && weak_spots.is_some() {
                 let cut = self.machine.weak_disk.next_power_cut();
                 drop(timeout(POWER_CUT_WAIT_MAX, cut).await);
+            } else if *is_aimed {
+                drop(timeout(AIM_WAIT_MAX, self.await_early_response(&mut hit)).await);
             }
             tally.count(stop.name());
             trace.log("fault", format_args!("{}", stop.name()));
@@ -238,9 +259,20 @@ impl<'a> SingleServer<'a> {
         }
     }
 
+    /// Waits for a response that leaves before the log is synced, and adds its kind to `seen`, where it must be new.
+    async fn await_early_response(&self, seen: &mut BTreeSet<ResponseKind>) {
+        let mut responses = self.port.responses.subscribe();
+        while responses.changed().await.is_ok() {
+            let is_synced = self.process.local.wait_durable().now_or_never().is_some();
+            if !is_synced && seen.insert(responses.borrow().clone()) {
+                return;
+            }
+        }
+    }
+
     async fn stop(&mut self, stop: Stop) {
         self.port.app.send_replace(None);
-        self.stop_maintenance();
+        self.process.maintenance.abort_all();
         if stop == Stop::Clean {
             self.process.local.close().await.expect("a working disk");
         }
@@ -431,11 +463,15 @@ impl Backend for Port {
     ) -> Result<Response<Bytes>, TransportError> {
         let (process, broken) = self.connect(&request)?;
         let seed = *self.requests.borrow();
-        tokio::select! {
+        let route = request.uri().path().split('/').nth(1).unwrap_or_default();
+        let kind = format!("{} {route}", request.method());
+        let response = tokio::select! {
             biased;
-            error = broken => Err(error),
-            response = with_seed(seed, process.deliver(endpoint, request, upload)) => response,
-        }
+            error = broken => return Err(error),
+            response = with_seed(seed, process.deliver(endpoint, request, upload)) => response?,
+        };
+        self.responses.send_replace((kind, response.status()));
+        Ok(response)
     }
 
     async fn open(

@@ -1,6 +1,6 @@
 //! Faults of a simulated cluster, drawn from the scenario's seed.
 
-use std::fmt;
+use std::{fmt, ops::Range, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use trandb_database::protocol::{ProtocolVersion, SUPPORTED};
@@ -47,6 +47,14 @@ pub struct ClusterPlan {
 
 /// Largest offset between two clocks: six hours, in milliseconds.
 const CLOCK_OFFSET_MS_MAX: u64 = 6 * 3_600_000;
+
+/// The time after a crash in which all shards get new leaders, and the keys of the crashed node's transactions are
+/// unlocked. The manual promises about 0.3 s.
+const CRASH_OVER_MS: u64 = 1_000;
+
+/// The time in which a cluster gets over any other fault. The manual promises 4 s for the locks of a lost coordinator,
+/// and a failpoint may delay that loss by 3 s.
+const FAULT_OVER_MS: u64 = 10_000;
 
 impl ClusterPlan {
     /// Creates a plan without faults.
@@ -146,6 +154,12 @@ impl ClusterPlan {
                 .push((rng.u64(..1_000), Fault::Reshard { host, doublings }));
         }
         // Each fault hits a round of calls.
+        let mut crashes = seed.rng("crash of a race");
+        if fails && crashes.u8(..4) == 0 {
+            let crash = Fault::CrashLeader { back_ms: 3_500 };
+            plan.faults.push((1_000 + crashes.u64(..300), crash));
+            return plan;
+        }
         for round_ms in [1_000, 3_000].into_iter().filter(|_| fails) {
             let at = round_ms + rng.u64(..300);
             let faults = draw_leader_faults(rng, plan.hosts);
@@ -156,6 +170,23 @@ impl ClusterPlan {
                 .extend(rng.bool().then(|| draw_failpoint(rng, at)));
         }
         plan
+    }
+
+    /// The period in which no call may fail because of the plan. Returns `None` for a deployment.
+    pub fn calm(&self) -> Option<Range<Duration>> {
+        let is_felt = |(_, fault): &&(u64, Fault)| !matches!(fault, Fault::Reshard { .. });
+        let felt: Vec<_> = self.faults.iter().filter(is_felt).collect();
+        let has_others = !self.failpoints.is_empty() || self.weak_spots.is_some();
+        let ms = Duration::from_millis;
+        let calm = match felt[..] {
+            [] if !has_others => Duration::ZERO..Duration::MAX,
+            // The node refuses requests while it starts again.
+            [&(at, Fault::CrashLeader { back_ms })] if !has_others => {
+                ms(at + CRASH_OVER_MS)..ms(at + back_ms)
+            }
+            _ => ms(self.faults_end_ms + FAULT_OVER_MS)..Duration::MAX,
+        };
+        self.deployment.is_none().then_some(calm)
     }
 
     /// Whether a fault doubles the shards.
@@ -171,6 +202,7 @@ impl ClusterPlan {
         let hosts = *rng.choice(&[3, 3, 3, 4, 4, 5]).unwrap_or(&3);
         let deployment = Deployment {
             loses_a_survivor: seed.rng("survivors").bool(),
+            crashes_voters: seed.rng("voters").u8(..3) == 0,
             ..Deployment::draw(&mut rng, hosts)
         };
         let has_upgrade = deployment.has(|it| matches!(it, Operation::Upgrade(..)));

@@ -17,6 +17,9 @@ pub struct Deployment {
     pub has_zones: bool,
     /// Whether one of two survivors dies right after their recovery.
     pub loses_a_survivor: bool,
+    /// Whether a node crashes at each election between two operations.
+    #[serde(default)]
+    pub crashes_voters: bool,
     /// The operations, each after a pause in milliseconds. An operation that would be a mistake is left out.
     pub operations: Vec<(u64, Operation)>,
 }
@@ -61,7 +64,7 @@ pub enum Operation {
     Move(usize, bool),
     /// Cuts the power of all hosts.
     CutPower,
-    /// Lets the disk of the next running host hang for some milliseconds.
+    /// Lets the disk of the next host that leads a shard hang for some milliseconds.
     StallDisk(usize, u64),
     /// Leaves the disk of a host full for some milliseconds.
     FillDisk(usize, u64),
@@ -172,6 +175,7 @@ impl Deployment {
             begins_alone,
             has_zones: rng.bool(),
             loses_a_survivor: false,
+            crashes_voters: false,
             operations: (0..rng.usize(4..=9))
                 .map(|_| {
                     let pause_ms_max = [50, 1_000, 3_000, 3_000][rng.usize(..4)];
@@ -200,6 +204,7 @@ impl fmt::Display for Deployment {
             (self.begins_alone, "from a single server"),
             (self.has_zones, "in zones"),
             (self.loses_a_survivor, "with survivors that die"),
+            (self.crashes_voters, "with voters that crash"),
         ] {
             if is_on {
                 write!(f, ", {what}")?;

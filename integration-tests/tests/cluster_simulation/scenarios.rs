@@ -114,42 +114,6 @@ fn committed_transaction_survives_its_coordinator() {
     );
 }
 
-/// The leader of the home shard is cut off right after the commit, which the client has seen.
-#[test]
-fn acknowledged_commit_survives_its_leader() {
-    assert_legal(
-        "scenarios::acknowledged_commit_survives_its_leader",
-        "blind-writes",
-        &["AfterCommit IsolateLeader"],
-        |_| repeated_failpoint(CommitStage::AfterCommit, FaultAction::IsolateLeader),
-    );
-}
-
-/// The coordinator pauses with all votes until others have aborted its transaction, and then sends
-/// the commit.
-#[test]
-fn paused_coordinator_cannot_commit_aborted_transaction() {
-    assert_legal(
-        "scenarios::paused_coordinator_cannot_commit_aborted_transaction",
-        "bank",
-        &["BeforeCommit PauseCoordinatorTask"],
-        |_| {
-            let pause = |n: u64| Failpoint {
-                armed_ms: 200 + n * 1_000,
-                stage: CommitStage::BeforeCommit,
-                kind: None,
-                action: FaultAction::PauseCoordinatorTask,
-                delay_ms: 6_000,
-            };
-            ClusterPlan {
-                failpoints: (0..4).map(pause).collect(),
-                faults_end_ms: 10_000,
-                ..ClusterPlan::fault_free(3)
-            }
-        },
-    );
-}
-
 /// Commands are repeated after the transaction has ended, some when their keys have new values.
 #[test]
 fn late_duplicate_commands_have_no_effect() {
@@ -260,28 +224,6 @@ fn in_doubt_transactions_survive_node_replacement() {
                 .collect(),
             log_compact_at_bytes: 3_000,
             faults_end_ms: 17_000,
-            ..ClusterPlan::fault_free(3)
-        },
-    );
-}
-
-/// Clients stay connected to a leader that has lost its majority.
-#[test]
-fn isolated_leader_reads_are_never_stale() {
-    assert_legal(
-        "scenarios::isolated_leader_reads_are_never_stale",
-        "registers",
-        &["IsolateLeader"],
-        |_| ClusterPlan {
-            faults: (0..4)
-                .flat_map(|n| {
-                    [
-                        (500 + n * 3_000, Fault::IsolateLeader),
-                        (2_800 + n * 3_000, Fault::Heal),
-                    ]
-                })
-                .collect(),
-            faults_end_ms: 12_500,
             ..ClusterPlan::fault_free(3)
         },
     );

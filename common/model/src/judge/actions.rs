@@ -51,6 +51,8 @@ pub(super) enum Fact<'a> {
     DoesNotApply(&'a Write, &'a str),
     /// A session may have no room for the keys of the transaction, beside those of the prepared ones.
     Overfills(&'a Transaction, Vec<&'a Transaction>),
+    /// The transaction may need more memory than the values that it replaces.
+    AddsData(&'a Transaction),
     /// The claims refuse the transaction with this reason.
     IsExcluded(&'a Transaction, &'a str),
     /// A claim covers one of the keys.
@@ -149,6 +151,7 @@ impl Fact<'_> {
             Self::Shows(_)
             | Self::HasKey(_)
             | Self::Overfills(..)
+            | Self::AddsData(_)
             | Self::IsExcluded(..)
             | Self::CoversAny(_)
             | Self::HasClaim(..)
@@ -259,6 +262,10 @@ impl Fact<'_> {
             Self::Overfills(transaction, prepared) => (
                 store.may_overfill(transaction, prepared),
                 "a session is full although it has room",
+            ),
+            Self::AddsData(transaction) => (
+                store.may_grow_by(transaction, now),
+                "a write that adds no data is refused for lack of memory",
             ),
             Self::IsExcluded(transaction, reason) => (
                 store.claim_refusals(transaction).contains(reason),

@@ -1,6 +1,6 @@
 //! The record of a run.
 
-use std::{fmt, time::Duration};
+use std::{fmt, range::Range, time::Duration};
 
 use crate::{
     api::{Change, Key, Reply, Request, Row, WatchRequest},
@@ -28,8 +28,8 @@ pub struct Environment {
     pub has_partitions: bool,
     /// Whether nodes or shards may fail or be slow.
     pub has_faults: bool,
-    /// Whether those faults are only short delays, which let no request fail.
-    pub is_only_slow: bool,
+    /// The period in which the server must absorb the faults. No call that is sent in it may fail or hang because of them.
+    pub calm: Range<Duration>,
     /// Whether a process may restart, and so lose what it has in memory only.
     pub has_restarts: bool,
     /// Whether a page with values may end before its limit.
@@ -50,8 +50,23 @@ pub struct Environment {
     pub outage: Duration,
     /// The most by which the reported age of a stale read is too low. `None` if there is no bound.
     pub age_error: Option<Duration>,
+    /// The longest time for which the memory that a write needs may depend on a value that was replaced. `None` if there
+    /// is no bound.
+    pub memory_lag: Option<Duration>,
     /// The limits of sizes.
     pub limits: SizeLimits,
+}
+
+impl Environment {
+    /// Whether the server must absorb all faults at this time.
+    pub fn is_calm_at(&self, time: Duration) -> bool {
+        !self.has_faults || self.calm.contains(&time)
+    }
+
+    /// Whether it must do so throughout the run.
+    pub fn is_always_calm(&self) -> bool {
+        !self.has_faults || self.calm == (Duration::ZERO..Duration::MAX).into()
+    }
 }
 
 /// One request and its reply.

@@ -1,5 +1,7 @@
 //! The rules for a reply that need no knowledge of the state.
 
+use std::time::Duration;
+
 use super::{Environment, History, Record, folders::Folders};
 use crate::{
     api::{Call, Claim, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Token, Write},
@@ -11,15 +13,22 @@ const LIST_LIMIT: usize = 100;
 const PAGE_LIMIT: usize = 1_000;
 pub(super) const DELETION_LIMIT: usize = 1_000;
 
+/// The longest call in a calm period. A backup or a snapshot gives up after six seconds.
+const CALM_CALL_MAX: Duration = Duration::from_secs(7);
+
 /// Checks one reply.
 pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static str> {
     let (call, environment) = (&record.request.call, &history.environment);
-    let refusal = refusal(record);
+    let (refusal, sent) = (refusal(record), record.invoked.time);
+    ensure(
+        record.completed.time <= sent + CALM_CALL_MAX || !environment.is_calm_at(sent),
+        "a request hangs without a fault",
+    )?;
     match &record.reply {
         Reply::Lost => Ok(()),
         Reply::Malformed(_) => Err("a malformed response"),
         Reply::Failed(problem) if problem.is_transient() => {
-            check_transient(call, problem, environment)
+            check_transient(record, problem, environment)
         }
         // The server finds the prefix of a snapshot before it checks the rights.
         Reply::Failed(problem)
@@ -76,10 +85,11 @@ fn ensure(holds: bool, anomaly: &'static str) -> Result<(), &'static str> {
 }
 
 fn check_transient(
-    call: &Call,
+    record: &Record,
     problem: &Problem,
     environment: &Environment,
 ) -> Result<(), &'static str> {
+    let call = &record.request.call;
     let only_frees = match call {
         Call::Read(query, _) => *query != Query::Backup,
         Call::Write(transaction) => {
@@ -90,6 +100,7 @@ fn check_transient(
             Call::DeleteMany(_) | Call::EndSnapshot(_) | Call::CloseSession(_)
         ),
     };
+    let is_backup = matches!(call, Call::Read(Query::Backup, _));
     // A full budget fails the strict readiness check, whatever the parameter's value.
     let is_strict = matches!(call, Call::Probe(probe) if probe.line.contains("/readyz?strict"));
     match problem.status {
@@ -102,10 +113,18 @@ fn check_transient(
         ),
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
+        // A backup whose node has crashed keeps the next one out for a minute.
+        503 if problem.code == "overloaded" && is_backup && environment.has_restarts => Ok(()),
+        // A stale read does not wait for an election.
+        503 if ["too_stale", "no_replica"].contains(&&*problem.reason)
+            && environment.is_cluster =>
+        {
+            Ok(())
+        }
         // The session has ended, and an overloaded server deletes its keys later.
         504 if matches!(call, Call::CloseSession(_)) && environment.has_small_budgets => Ok(()),
         _ => ensure(
-            environment.has_faults && !environment.is_only_slow,
+            !environment.is_calm_at(record.invoked.time),
             "a request has failed without a fault",
         ),
     }

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     api::{
         Call, ChangeKind, Check, Claim, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows,
-        WatchStart,
+        Transaction, WatchStart,
     },
     spec::{CLAIM_ENDED, CLAIMED, TtlShown, View},
 };
@@ -209,6 +209,11 @@ impl<'a> Splitter<'a> {
         match (&record.request.call, &record.reply) {
             (Call::Read(query, None), _) => self.add_read(record, query),
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
+            (Call::Write(transaction) | Call::Commit(transaction), reply)
+                if reply.code() == Some("memory_full") =>
+            {
+                self.add_lack_of_memory(record, transaction);
+            }
             (Call::DeleteMany(page), _) => self.add_deletion(record, page)?,
             (Call::ListClaims, Reply::Claims(listed)) => self.add_claims(record, listed),
             (Call::OpenSession(ttl, _), Reply::Session(id, _)) => {
@@ -231,6 +236,22 @@ impl<'a> Splitter<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// A full memory refuses only the writes that add data.
+    fn add_lack_of_memory(&mut self, record: &'a Record, transaction: &'a Transaction) {
+        let Some(lag) = self.history.environment.memory_lag else {
+            return;
+        };
+        self.steps.push(Step {
+            action: Action::Observe(vec![Fact::AddsData(transaction)]),
+            invoked: Moment {
+                time: record.invoked.time.saturating_sub(lag),
+                tick: 0,
+            },
+            completed: Some(record.completed),
+            origin: record,
+        });
     }
 
     fn add_read(&mut self, record: &'a Record, query: &'a Query) {

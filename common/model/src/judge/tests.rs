@@ -1,5 +1,7 @@
 //! Each anomaly in a small history, beside a legal history that differs from it in one detail.
 
+mod refusals;
+
 use std::time::Duration;
 
 use super::{Copied, Event, History, Moment, Record, Watch, judge};

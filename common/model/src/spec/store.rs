@@ -256,6 +256,21 @@ impl Store {
         })
     }
 
+    /// Whether a write of the transaction may take more memory than the value that it replaces.
+    pub(crate) fn may_grow_by(&self, transaction: &Transaction, now: Now) -> bool {
+        transaction.writes.iter().any(|write| match write {
+            Write::Put(key, value, ttl, session)
+            | Write::PutKeepingTtl(key, value, ttl, session) => self.get(key).is_none_or(|old| {
+                self.may_vanish(old, now)
+                    || value.len() > old.value.len()
+                    || (ttl.is_some() && old.expiry.is_none())
+                    || (session.is_some() && old.session.is_none())
+            }),
+            Write::Update(..) => true,
+            Write::SetTtl(..) | Write::Delete(_) | Write::DeleteRange(_) => false,
+        })
+    }
+
     /// The code or the reason of the error that a write gets in this state.
     pub fn error_of(&self, write: &Write) -> Option<&'static str> {
         self.write(write, Now::default(), &mut Effect::default())

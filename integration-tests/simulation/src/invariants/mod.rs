@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trandb_cluster::{
     group::{LogPosition, Progress, Role, Status},
-    ids::{Epoch, NodeId},
+    ids::{Epoch, GroupId, NodeId},
     node::{GroupStatus, Node},
 };
 use trandb_engine::{LogTime, Shard, ShardId};
@@ -71,8 +71,8 @@ pub use self::{
 pub struct TickReport {
     /// Descriptions of processes that became members.
     pub new_members: Vec<String>,
-    /// The number of new leaders.
-    pub elections: usize,
+    /// The hosts of new leaders, each with its group.
+    pub elections: Vec<(usize, GroupId)>,
     /// The number of replicas that received a snapshot.
     pub snapshots: usize,
 }
@@ -216,7 +216,9 @@ impl Invariants {
                     let is_new =
                         self.election_safety
                             .check(group.group, group.epoch, group.term, me)?;
-                    report.elections += usize::from(is_new);
+                    report
+                        .elections
+                        .extend(is_new.then_some((host, group.group)));
                     self.check_voters(node, group, nodes)?;
                 }
             }

@@ -260,7 +260,7 @@ impl Run<'_> {
             world.counts.presumed_dead |= maps.any(is_dead);
         }
         world.counts.members += report.new_members.len();
-        world.counts.elections += report.elections;
+        world.counts.elections += report.elections.len();
         world.counts.snapshots += report.snapshots;
         for line in report.new_members {
             world.trace.add(format_args!("{line}"));

@@ -62,6 +62,22 @@ impl Simulation<'_> {
         Ok(!reads.is_empty() || marks.any(|mark| mark.write.finds_key().is_some()))
     }
 
+    /// Checks that these hosts acknowledge their next writes.
+    pub(super) fn check_writable(&mut self, hosts: &[usize]) -> Result<(), String> {
+        let first = self.operator.marks.next();
+        self.write_marks(hosts);
+        self.await_marks(first)?;
+        for Mark { key, write, .. } in &mut self.operator.marks.0[first..] {
+            if write.finds_key().is_none() {
+                let reply = &write.reply;
+                return Err(format!(
+                    "a healthy majority takes no write: {key}: {reply:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the marks from `first` on, which were sent after two sides had parted. A node that serves must have those
     /// that its side has acknowledged, and none of the other side.
     pub(super) fn check_sides(&mut self, hosts: &[usize], first: usize) -> Result<(), String> {

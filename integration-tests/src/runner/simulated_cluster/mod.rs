@@ -18,6 +18,7 @@
 //! instead of a socket. The queue breaks when the process ends.
 
 mod adapt;
+mod elections;
 mod failpoints;
 mod machine;
 mod marking;

@@ -26,6 +26,9 @@ const REMOVED_WITHIN: Duration = Duration::from_millis(2_500);
 /// The time in which a single server stores a step of its clock.
 const STEP_STORED_MS: u64 = 2_000;
 
+/// The time in which a node gives up its leaderships after its disk has stalled.
+const STALL_BYPASSED_MS: u64 = 8_000;
+
 /// The time in which lazy disks sync a write.
 const SYNCED_MS: u64 = 2_500;
 
@@ -102,18 +105,10 @@ impl Simulation<'_> {
                 wall_clock::step(seconds);
                 self.pause(STEP_STORED_MS).map(|()| true)
             }
-            Operation::StallDisk(host, ms) => {
-                let running = self.running_hosts();
-                let host = self
-                    .next_host(host, |it| running.contains(&it))
-                    .unwrap_or(host);
-                self.impair_disk(host, ms, SimulatedDisk::set_stalled)
-            }
+            Operation::StallDisk(host, ms) => self.stall_disk(host, ms),
             // A new node has no reserve yet, and rightly exits if it cannot store its identity.
             Operation::FillDisk(host, _) if self.is_joining(host) => Ok(false),
-            Operation::FillDisk(host, ms) => self.impair_disk(host, ms, |disk, is_full| {
-                disk.set_free_bytes(if is_full { 0 } else { 1 << 30 });
-            }),
+            Operation::FillDisk(host, ms) => self.fill_disk(host, ms),
             _ => {
                 self.convert()?;
                 self.change_cluster(operation)
@@ -256,23 +251,45 @@ impl Simulation<'_> {
         Ok(true)
     }
 
-    fn impair_disk(
-        &mut self,
-        host: usize,
-        ms: u64,
-        set: fn(&SimulatedDisk, bool),
-    ) -> Result<bool, String> {
+    fn running_disk(&self, host: usize) -> Option<SimulatedDisk> {
         let used = self.cluster.lock().machine(host).disk.clone();
-        let Some(used) = used.filter(|_| self.running_hosts().contains(&host)) else {
+        let used = used.filter(|_| self.running_hosts().contains(&host));
+        used.map(|used| used.disk)
+    }
+
+    /// If the other nodes have a majority in each group, they must take over the writes.
+    fn stall_disk(&mut self, first: usize, ms: u64) -> Result<bool, String> {
+        let leader = self.next_host(first, |it| self.leads_a_shard(it));
+        let host = leader.unwrap_or(first);
+        let Some(disk) = self.running_disk(host) else {
+            return Ok(false);
+        };
+        let must_serve = ms >= STALL_BYPASSED_MS && self.has_three_voters();
+        if must_serve {
+            self.hosts.heal_all();
+        }
+        disk.set_stalled(true);
+        self.pause(ms)?;
+        if must_serve && self.has_three_voters_by_the_map() {
+            let mut others = self.running_hosts();
+            others.retain(|it| *it != host);
+            self.check_writable(&others)?;
+        }
+        disk.set_stalled(false);
+        Ok(true)
+    }
+
+    fn fill_disk(&mut self, host: usize, ms: u64) -> Result<bool, String> {
+        let Some(disk) = self.running_disk(host) else {
             return Ok(false);
         };
         let end = self.now() + Duration::from_millis(ms);
         while self.now() < end {
             // A deleted file gives its space back.
-            set(&used.disk, true);
+            disk.set_free_bytes(0);
             self.advance()?;
         }
-        set(&used.disk, false);
+        disk.set_free_bytes(1 << 30);
         Ok(true)
     }
 
@@ -424,10 +441,14 @@ impl Simulation<'_> {
 
     /// Whether the cluster is whole, and each group keeps its majority without any one node.
     fn has_three_voters(&self) -> bool {
+        self.find_gap().is_none() && self.has_three_voters_by_the_map()
+    }
+
+    fn has_three_voters_by_the_map(&self) -> bool {
         let is_safe = |map: ClusterMap| {
             map.members().len() >= 3 && map.replicas().get() >= 3 && map.next_child().is_none()
         };
-        self.find_gap().is_none() && self.newest_map().is_some_and(is_safe)
+        self.newest_map().is_some_and(is_safe)
     }
 
     pub(super) fn begin_loss(&mut self) {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future::OptionFuture, stream};
 use http::{Request, Response};
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -312,7 +312,8 @@ async fn run_process(
         if is_deployed {
             spawn(run_recoveries(host, node, cluster.clone()));
         }
-    } else {
+    }
+    if node.is_none() || programs::has_one_database(scenario) {
         let app = app.clone();
         spawn(async move { app.database().run_maintenance().await });
     }
@@ -432,7 +433,7 @@ impl Network for WatchedNetwork {
     }
 }
 
-/// Returns the database on a node's shards, and spawns its maintenance.
+/// Returns the database on a node's shards, and spawns the maintenance unless that database runs it.
 fn start_database(
     host: usize,
     incarnation: u64,
@@ -481,8 +482,10 @@ fn start_database(
         transaction_context(incarnation, 1, context, node),
     );
     let (shared, operated) = (cluster.clone(), node.clone());
+    let maintains = !programs::has_one_database(scenario);
     spawn(async move {
-        tokio::join!(biased; resolver.run_maintenance(), follow_remedies(&resolver, &operated, &shared));
+        let maintenance = OptionFuture::from(maintains.then(|| resolver.run_maintenance()));
+        tokio::join!(biased; maintenance, follow_remedies(&resolver, &operated, &shared));
     });
     Database::new(
         ServerShards::boxed(shards),

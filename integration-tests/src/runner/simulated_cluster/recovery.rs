@@ -245,6 +245,7 @@ impl Simulation<'_> {
     }
 
     /// Runs one command. A refused or needless one must leave the node in its cluster, and a needed one must not.
+    /// No shard may start empty without consent.
     fn command_recovery(&mut self, host: usize, flags: &Flags) -> Result<Outcome, String> {
         let describe = |run: &Self| {
             let cluster = run.cluster.lock();
@@ -255,8 +256,15 @@ impl Simulation<'_> {
         let mut result = self.send_command(host, flags)?;
         let result = self.await_command(&mut result)?;
         let after = describe(self);
+        let lacks_consent = |group: &RecoveredGroup| {
+            group.is_empty
+                && group
+                    .shard
+                    .is_some_and(|it| !flags.may_start_empty.contains(&it))
+        };
         let is_right = match &result {
             Err(AdminError::Interrupted | AdminError::Unknown) => true,
+            Ok(groups) if groups.iter().any(lacks_consent) => false,
             Ok(groups) if !groups.is_empty() => {
                 after != before && after.is_some_and(|(_, is_frozen)| !is_frozen)
             }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::future::try_join;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use trandb_cluster::{ids::Epoch, node::Node};
 use trandb_database::memory::MemoryBudget;
 use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
@@ -30,7 +30,7 @@ use super::{
     state::{PausedCoordinator, Resume, SharedCluster},
 };
 use crate::{
-    programs::{self, LedgerClients, Stage},
+    programs::{self, Challenge, Clock, LedgerClients, Stage},
     runner::{
         FinalState, Run, RunEnd, budgets,
         instrumentation::Instrumentation,
@@ -119,6 +119,7 @@ pub(super) struct Simulation<'a> {
     pub(super) context: Arc<RunContext>,
     pub(super) cluster: SharedCluster,
     pub(super) operator: Operator,
+    pub(super) challenges: mpsc::UnboundedSender<Challenge>,
     clock: Arc<AtomicU64>,
     pub(super) invariants: Invariants,
     phase: watch::Sender<Phase>,
@@ -168,11 +169,16 @@ impl Simulation<'_> {
         let (phase, phases) = watch::channel(Phase::Bootstrap);
         let clients = SharedState::default();
         let operator = Operator::new(plan, &mut cluster.lock());
+        let (challenges, challenged) = mpsc::unbounded_channel();
         let calling = run_clients_and_audit(
             Arc::clone(context),
             cluster.clone(),
             phases,
-            (operator.stage.subscribe(), operator.ledger.clone()),
+            (
+                operator.stage.subscribe(),
+                operator.ledger.clone(),
+                challenged,
+            ),
             clients.clone(),
         );
         hosts
@@ -185,6 +191,7 @@ impl Simulation<'_> {
             context: Arc::clone(context),
             cluster: cluster.clone(),
             operator,
+            challenges,
             clock,
             invariants: Invariants::default(),
             phase,
@@ -374,15 +381,14 @@ impl Simulation<'_> {
                     }
                 })?
         };
-        let tally = &self.context.instrumentation.tally;
         for member in &report.new_members {
             self.log(format_args!("{member}"));
         }
-        for _ in 0..report.elections {
-            tally.count("election");
+        for (leader, group) in report.elections {
+            self.meet_election(leader, group);
         }
         for _ in 0..report.snapshots {
-            tally.count("snapshot sent");
+            self.count("snapshot sent");
         }
         Ok(())
     }
@@ -629,7 +635,11 @@ async fn run_clients_and_audit(
     context: Arc<RunContext>,
     cluster: SharedCluster,
     mut phases: watch::Receiver<Phase>,
-    (stage, ledger): (watch::Receiver<Stage>, Ledger),
+    (stage, ledger, challenges): (
+        watch::Receiver<Stage>,
+        Ledger,
+        mpsc::UnboundedReceiver<Challenge>,
+    ),
     clients: SharedState<Clients>,
 ) -> turmoil::Result {
     let RunContext {
@@ -641,7 +651,8 @@ async fn run_clients_and_audit(
     let endpoints: Vec<String> = (1..=plan.hosts).map(endpoint).collect();
     phases.wait_for(|phase| *phase >= Phase::Faults).await?;
     let backend = ProcessBackend(cluster.clone());
-    if plan.deployment.is_some() {
+    // The rules for the histories of scripted clients allow no other keys.
+    if scenario.program.is_some() && scenario.schedule.clients.is_empty() {
         let (backend, tally) = (Arc::new(backend), &instrumentation.tally);
         let ledger = LedgerClients {
             ledger,
@@ -650,15 +661,22 @@ async fn run_clients_and_audit(
             stage: &stage,
             is_well: &|host| cluster.lock().node(host).is_some_and(HonestStatus::is_well),
         };
-        let counting = ledger.run(scenario.seed.rng("ledger"));
-        let calling = programs::run_in_deployment(
-            Arc::clone(&backend),
-            &endpoints,
-            scenario,
-            stage.clone(),
-            tally,
-        );
-        if let Err(anomaly) = try_join(counting, Box::pin(calling)).await {
+        let calling = async {
+            let backend = Arc::clone(&backend);
+            if plan.deployment.is_none() {
+                return programs::run(backend, &endpoints, scenario, Clock::Simulated, tally).await;
+            }
+            let counting = ledger.run(scenario.seed.rng("ledger"));
+            let calling =
+                programs::run_in_deployment(backend, &endpoints, scenario, stage.clone(), tally);
+            try_join(counting, calling).await.map(drop)
+        };
+        let verdict = tokio::select! {
+            biased;
+            verdict = Box::pin(calling) => verdict,
+            verdict = ledger.challenge(challenges, tally) => verdict,
+        };
+        if let Err(anomaly) = verdict {
             cluster.lock().violation.get_or_insert(anomaly);
         }
         *clients.lock() = Clients {
