@@ -240,11 +240,10 @@ impl Before {
         if matches!(command, Command::Put { .. } | Command::Delete { .. }) {
             return Change::None;
         }
-        // These commands add nothing. If they removed nothing either, no size has changed.
+        // These commands add nothing. If they removed nothing either, no size has changed. All others are logged: a
+        // view or a backup takes its lock even if it replies `Busy`.
         let only_removes = match (command, reply) {
-            // A view holds its lock even before that is granted.
-            (Command::View(_), _) => return Change::State,
-            (_, Reply::Busy { .. })
+            (Command::Prepare(_) | Command::Commit(_), Reply::Busy { .. })
             | (Command::Write(_) | Command::Expire { .. }, _)
             | (Command::WriteOnce(..), Reply::Locked(_) | Reply::Refused(_))
             | (Command::Prepare(_), Reply::VoteNo { .. } | Reply::Refused(_)) => true,

@@ -13,10 +13,10 @@ use trandb_database::{
     transactions::{self, TransactionContext, TransactionSpec},
 };
 use trandb_engine::{
-    AttemptId, Check, Command, Commit, Condition, Decision, Digest, Finalize, FinalizedPart,
-    Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, Query, QueryReply, ReadReply,
-    Reply, Resolve, ResolveScope, SessionCommand, SessionStep, Shard, ShardId, TimedWrite,
-    TransactionOps, ValidTransaction, ViewCommand, ViewRead, ViewStep, route,
+    AttemptId, Backup, BackupStep, Check, Command, Commit, Condition, Decision, Digest, Finalize,
+    FinalizedPart, Forget, ListQuery, LogTime, Mutation, PartVersions, Prepare, Query, QueryReply,
+    ReadReply, Reply, Resolve, ResolveScope, SessionCommand, SessionStep, Shard, ShardId,
+    TimedWrite, TransactionOps, ValidTransaction, ViewCommand, ViewRead, ViewStep, route,
 };
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, Position, StreamId, disk::SimulatedDisk,

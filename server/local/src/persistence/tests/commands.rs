@@ -22,7 +22,7 @@ pub(super) fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             ..TransactionOps::default()
         })
     };
-    match rng.u8(..19) {
+    match rng.u8(..20) {
         0..4 => put(&name(rng), &"p".repeat(rng.usize(..300))),
         4 => Command::Delete {
             key: name(rng),
@@ -94,6 +94,19 @@ pub(super) fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             expires,
             now,
         })),
+        19 => Command::Backup(Backup {
+            attempt: AttemptId(200 + id % 2),
+            step: *rng
+                .choice(&[
+                    BackupStep::Lock,
+                    BackupStep::Lock,
+                    BackupStep::Read,
+                    BackupStep::End,
+                ])
+                .expect("four"),
+            expires,
+            now,
+        }),
         13..18 => random_timed_command(rng, name, now),
         _ => Command::Forget(Forget {
             finalized: Vec::new(),
