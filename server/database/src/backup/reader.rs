@@ -119,6 +119,9 @@ impl<S: Shards> BackupReader<S> {
             if replies.contains(&Reply::Refused(Refusal::Overloaded)) {
                 return Err(BackupError::InProgress);
             }
+            if replies.iter().any(|it| matches!(it, Reply::Locked(_))) {
+                return Err(BackupError::LockTimeout);
+            }
             sleep(LOCK_POLL_INTERVAL).await;
         }
     }

@@ -189,7 +189,9 @@ pub struct Backup {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BackupStep {
     /// Blocks new writes. Replies: [`Ack`](Reply::Ack) if the entries stand still,
-    /// [`Busy`](Reply::Busy) while prepared writes remain, or [`Refused`](Reply::Refused).
+    /// [`Busy`](Reply::Busy) while prepared writes or readers of due keys remain, [`Locked`](Reply::Locked) if such a
+    /// reader is a view, or [`Refused`](Reply::Refused). That view may wait for the backup at another shard, so the
+    /// backup must then give way.
     Lock,
     /// Keeps a view of the entries, lets writes go on, and extends the lifetime. Replies:
     /// [`Finalized`](Reply::Finalized), or [`Refused`](Reply::Refused) if the backup has expired.

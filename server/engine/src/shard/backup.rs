@@ -61,9 +61,11 @@ impl Shard {
                 });
                 self.backup_moment = Some(self.steady_time());
                 let holder = self.attempts.writers().next();
-                holder
-                    .or_else(|| self.holder_of_due_key())
-                    .map_or(Reply::Ack, |holder| Reply::Busy { holder })
+                match holder.or_else(|| self.holder_of_due_key()) {
+                    Some(view) if self.views.contains_key(&view) => Reply::Locked(view),
+                    Some(holder) => Reply::Busy { holder },
+                    None => Reply::Ack,
+                }
             }
             (BackupStep::Read, None) => expired,
             (BackupStep::Read, Some(running)) => {
@@ -328,9 +330,12 @@ mod tests {
         let [mut of_key, mut of_view] = [shard.clone(), shard.clone()];
         of_key.lock(holder, &[key], &[]).unwrap();
         assert_eq!(of_view.apply(&view(LogTime(0))), Reply::Ack);
-        for mut locked in [of_key, of_view] {
+        for (mut locked, reply) in [
+            (of_key, Reply::Busy { holder }),
+            (of_view, Reply::Locked(holder)),
+        ] {
             assert_eq!(locked.apply(&lock(999)), Reply::Ack);
-            assert_eq!(locked.apply(&lock(1_000)), Reply::Busy { holder });
+            assert_eq!(locked.apply(&lock(1_000)), reply);
         }
 
         // A view that comes too late for the key waits for the backup. So the backup must not wait for it.
