@@ -95,12 +95,8 @@ impl<S: Shards> Database<S> {
     /// Ends a session, and deletes its keys. After [`Error::Unknown`] the session may have ended, and its keys will
     /// then go later.
     pub async fn close_session(&self, session: SessionId) -> Result<(), Error> {
-        match self.session_step(session, SessionStep::Close).await {
-            Ok(_) => self.delete_session(session).await.or(Err(Error::Unknown)),
-            // The session has ended, but a transaction under it is undecided.
-            Err(Error::LockTimeout) => Err(Error::Unknown),
-            Err(error) => Err(error),
-        }
+        self.session_step(session, SessionStep::Close).await?;
+        self.delete_session(session).await.or(Err(Error::Unknown))
     }
 
     /// Returns the first `limit` sessions after `after`, for an operator.
@@ -154,26 +150,33 @@ impl<S: Shards> Database<S> {
     ) -> Result<SessionState, Error> {
         let mut shard = self.shard_of(&session.key());
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
-        loop {
+        let mut has_closed = false;
+        let error = loop {
             let released = self.shards.lock_released(shard);
             let command = Command::Session(SessionCommand {
                 session,
                 step,
                 now: self.now(),
             });
-            match self.shards.execute(shard, &command, deadline).await? {
-                Reply::Session(state) => {
+            match self.shards.execute(shard, &command, deadline).await {
+                Ok(Reply::Session(state)) => {
                     self.shards.wait_durable().await.or(Err(Error::Unknown))?;
                     return Ok(state);
                 }
-                Reply::Locked(_) => sync::timeout_at(deadline, released)
-                    .await
-                    .or(Err(Error::LockTimeout))?,
-                Reply::Refused(Refusal::Moved) if self.reroute(&session.key(), &mut shard) => {}
-                Reply::Refused(Refusal::Overloaded) => return Err(Error::Overloaded),
-                _ => return Err(Error::ShardUnavailable),
+                // The session has ended, but a transaction under it is undecided.
+                Ok(Reply::Locked(_)) => {
+                    has_closed = step == SessionStep::Close;
+                    if sync::timeout_at(deadline, released).await.is_err() {
+                        break Error::LockTimeout;
+                    }
+                }
+                Ok(Reply::Refused(Refusal::Moved)) if self.reroute(&session.key(), &mut shard) => {}
+                Ok(Reply::Refused(Refusal::Overloaded)) => break Error::Overloaded,
+                Ok(_) => break Error::ShardUnavailable,
+                Err(error) => break error.into(),
             }
-        }
+        };
+        Err(if has_closed { Error::Unknown } else { error })
     }
 
     /// Returns the shards that may have keys of a session that has ended.
