@@ -502,7 +502,7 @@ impl<'a, D: Backend> Driver<'a, D> {
 
     async fn ask_for_acknowledged_outcomes(&self) {
         let ids = lock(&self.generator).acknowledged();
-        if self.environment.is_always_calm() && !ids.is_empty() {
+        if self.environment.delivers_acknowledgements() && !ids.is_empty() {
             sleep(FORGOTTEN_WITHIN).await;
             for id in ids {
                 self.insist(Call::Status(id)).await;

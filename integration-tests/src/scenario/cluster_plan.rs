@@ -174,14 +174,12 @@ impl ClusterPlan {
 
     /// The period in which no call may fail because of the plan. Returns `None` for a deployment.
     pub fn calm(&self) -> Option<Range<Duration>> {
-        let is_felt = |(_, fault): &&(u64, Fault)| !matches!(fault, Fault::Reshard { .. });
-        let felt: Vec<_> = self.faults.iter().filter(is_felt).collect();
         let has_others = !self.failpoints.is_empty() || self.weak_spots.is_some();
         let ms = Duration::from_millis;
-        let calm = match felt[..] {
-            [] if !has_others => Duration::ZERO..Duration::MAX,
+        let calm = match self.faults[..] {
+            [] | [(_, Fault::Reshard { .. })] if !has_others => Duration::ZERO..Duration::MAX,
             // The node refuses requests while it starts again.
-            [&(at, Fault::CrashLeader { back_ms })] if !has_others => {
+            [(at, Fault::CrashLeader { back_ms })] if !has_others => {
                 ms(at + CRASH_OVER_MS)..ms(at + back_ms)
             }
             _ => ms(self.faults_end_ms + FAULT_OVER_MS)..Duration::MAX,

@@ -25,7 +25,7 @@ pub(super) fn check_and_remove(history: &mut History) -> Result<(), String> {
             && !is_ignored(id, acknowledging)
             && acknowledging.completed.time + FORGOTTEN_WITHIN <= record.invoked.time
             && matches!(record.reply, Reply::Outcome(_))
-            && history.environment.is_always_calm()
+            && history.environment.delivers_acknowledgements()
         {
             return Err(format!(
                 "an acknowledged outcome is kept: {record}\n  after {acknowledging}"

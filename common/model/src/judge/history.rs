@@ -63,9 +63,9 @@ impl Environment {
         !self.has_faults || self.calm.contains(&time)
     }
 
-    /// Whether it must do so throughout the run.
-    pub fn is_always_calm(&self) -> bool {
-        !self.has_faults || self.calm == (Duration::ZERO..Duration::MAX).into()
+    /// Whether each acknowledgement must reach its outcome. In a cluster, a split may have copied that outcome before.
+    pub fn delivers_acknowledgements(&self) -> bool {
+        !self.is_cluster && self.is_calm_at(Duration::ZERO)
     }
 }
 
