@@ -2,6 +2,13 @@
 
 use super::*;
 
+const BACKUP_STEPS: [BackupStep; 4] = [
+    BackupStep::Lock,
+    BackupStep::Lock,
+    BackupStep::Read,
+    BackupStep::End,
+];
+
 /// Draws a command of any kind. Few keys, ids and times make the commands affect each other.
 pub(super) fn random_command(rng: &mut Rng, now: LogTime) -> Command {
     let id = u128::from(rng.u8(1..9));
@@ -43,9 +50,7 @@ pub(super) fn random_command(rng: &mut Rng, now: LogTime) -> Command {
         })),
         7 => Command::Finalize(Finalize {
             attempt,
-            decision: *rng
-                .choice(&[Decision::Commit, Decision::Abort])
-                .expect("two"),
+            decision: [Decision::Commit, Decision::Abort][rng.usize(..2)],
             expires,
             now,
         }),
@@ -94,25 +99,14 @@ pub(super) fn random_command(rng: &mut Rng, now: LogTime) -> Command {
             expires,
             now,
         })),
-        19 => Command::Backup(Backup {
+        13..18 => random_timed_command(rng, name, now),
+        18 => Command::Backup(Backup {
             attempt: AttemptId(200 + id % 2),
-            step: *rng
-                .choice(&[
-                    BackupStep::Lock,
-                    BackupStep::Lock,
-                    BackupStep::Read,
-                    BackupStep::End,
-                ])
-                .expect("four"),
+            step: BACKUP_STEPS[rng.usize(..BACKUP_STEPS.len())],
             expires,
             now,
         }),
-        13..18 => random_timed_command(rng, name, now),
-        _ => Command::Forget(Forget {
-            finalized: Vec::new(),
-            acknowledged: Vec::new(),
-            now,
-        }),
+        _ => Command::forget_acknowledged(Vec::new(), now),
     }
 }
 
