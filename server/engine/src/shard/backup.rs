@@ -8,7 +8,8 @@
 //! 3. `Read` starts an [undo log](crate::store::undo_log) and releases the lock. It fails if the lock was lost.
 //!
 //! Prepared attempts cannot wait for the backup in turn: a locked home answers `Busy`, which aborts them.
-//! A running backup is replicated state. The view is not, so a replica that starts from a snapshot lacks it.
+//! A running backup is replicated state. Its moment and its view are not. So a replica that starts from a snapshot
+//! after the `Lock` cannot serve the backup.
 
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, Value, limits::TRANSACTION_OPERATIONS_MAX};
@@ -69,9 +70,8 @@ impl Shard {
             }
             (BackupStep::Read, None) => expired,
             (BackupStep::Read, Some(running)) => {
-                if running.blocks_writes {
+                if running.blocks_writes && self.backup_moment.is_some() {
                     self.entries.begin_backup();
-                    self.backup_moment = Some(self.backup_moment());
                 }
                 let expires = expires.max(running.expires);
                 self.backup = Some(RunningBackup {
@@ -113,11 +113,6 @@ impl Shard {
         running.blocks_writes.then_some(running.attempt)
     }
 
-    /// The steady time from which a backup counts times to live: that of its lock, if this replica has seen it.
-    pub(super) fn backup_moment(&self) -> LogTime {
-        self.backup_moment.unwrap_or_else(|| self.steady_time())
-    }
-
     pub(super) fn running_backup(&self) -> Option<AttemptId> {
         self.backup.map(|running| running.attempt)
     }
@@ -142,7 +137,7 @@ impl Shard {
     /// has no view for it.
     pub fn backup_page(&self, attempt: AttemptId, after: Option<&Key>) -> Option<BackupPage> {
         self.backup.filter(|running| running.attempt == attempt)?;
-        let (moment, mut bytes) = (self.backup_moment(), 0);
+        let (moment, mut bytes) = (self.backup_moment?, 0);
         let slots = self
             .entries
             .iter_at_backup(after)?
@@ -381,5 +376,8 @@ mod tests {
         let chunk = shard.next_chunk(&mut cursor, usize::MAX).unwrap();
         let mut copy = SnapshotRestorer::default().add(&chunk).unwrap().unwrap();
         assert_eq!(put(&mut copy, "a", ""), Reply::Locked(FIRST));
+        // The copy does not know which keys were due at the lock.
+        assert_eq!(step(&mut copy, FIRST, Read, 1), Reply::Finalized);
+        assert_eq!(copy.backup_page(FIRST, None), None);
     }
 }
