@@ -183,7 +183,7 @@ impl<S: StateMachine> StateMachineStore<S> {
         // Held until the state is replaced, so that no snapshot of the old one follows on disk. A shutdown waits for
         // it, so no recovery takes over a hollow state.
         let _lock = match file {
-            Some(file) => Some(file.finish().await.map_err(io::Error::other)?),
+            Some(file) => Some(file.finish_or_fail_journal().await?),
             None => None,
         };
         if let Some(name) = name {
