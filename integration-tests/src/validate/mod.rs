@@ -48,9 +48,7 @@ const RULES: &[Rule] = &[
 pub fn validate(run: &Run) -> Result<(), Box<Failure>> {
     let evidence = match &run.end {
         RunEnd::Panicked(message) => vec![new_evidence("panic", message.clone(), &[])],
-        RunEnd::InvariantViolated(violation) => {
-            vec![new_evidence("violation", violation.clone(), &[])]
-        }
+        RunEnd::InvariantViolated(violation) => vec![evidence_of_violation(violation)],
         RunEnd::TimedOut => {
             let sentence = "the clients did not finish within two hours";
             vec![new_evidence("stalled", sentence.to_owned(), &[])]
@@ -70,6 +68,20 @@ fn evidence_of(verdict: Verdict) -> Vec<Evidence> {
         Verdict::Ok => Vec::new(),
         Verdict::Illegal(evidence) => evidence,
         Verdict::Unknown(reason) => vec![new_evidence("undecided", reason, &[])],
+    }
+}
+
+/// Shows each line of a violation by itself, because a report cuts every text after a few lines.
+fn evidence_of_violation(violation: &str) -> Evidence {
+    let (sentence, details) = violation.split_once('\n').unwrap_or((violation, ""));
+    let shown = (1..).zip(details.lines()).map(|(number, line)| Shown {
+        id: OperationId(number),
+        text: line.to_owned(),
+        offending: false,
+    });
+    Evidence {
+        operations: shown.collect(),
+        ..new_evidence("violation", sentence.to_owned(), &[])
     }
 }
 

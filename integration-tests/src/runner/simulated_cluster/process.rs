@@ -35,7 +35,7 @@ use trandb_simulation::{
     SharedState, SimulatedListener, SimulatedNetwork, host_name, load_node, random_source, spawn,
     with_seed, zone_name,
 };
-use trandb_storage::{Fsync, disk::SimulatedDisk};
+use trandb_storage::{Fsync, Journal, JournalFailed, disk::SimulatedDisk};
 
 use super::{
     failpoints::Failpoints,
@@ -279,6 +279,7 @@ async fn run_process(
         None => (None, false),
     };
     let stop = Arc::new(Notify::new());
+    let mut journal = None;
     let (node, database) = match &used {
         Some(used) if is_single_server => (
             None,
@@ -286,7 +287,9 @@ async fn run_process(
         ),
         _ => {
             let disk = used.as_ref().map(|used| &used.disk);
-            let node = start_node(host, (incarnation, seed), disk, &context, &cluster).await?;
+            let node;
+            (node, journal) =
+                start_node(host, (incarnation, seed), disk, &context, &cluster).await?;
             let database = start_database(host, incarnation, &node, &context, &cluster);
             cluster
                 .lock()
@@ -334,6 +337,9 @@ async fn run_process(
     cluster.lock().side_of(host).insert(host, process);
     tokio::select! {
         biased;
+        Some(error) = OptionFuture::from(journal.as_deref().map(Journal::failed)) => {
+            return record_disk_failure(&mut cluster.lock(), host, &context.plan, error);
+        }
         () = serve(&app, queue, &stop) => {}
         never = reads_stale => match never {},
     }
@@ -348,6 +354,19 @@ async fn run_process(
     let trace = &context.instrumentation.trace;
     trace.log("run", format_args!("exit of host {host}: {reason:?}"));
     record_exit(&mut cluster, host, reason)
+}
+
+/// Ends a process whose journal has failed, like the binary. Only a weak spot can deny a write the reserve's space.
+fn record_disk_failure(
+    cluster: &mut ClusterState,
+    host: usize,
+    plan: &ClusterPlan,
+    error: JournalFailed,
+) -> turmoil::Result {
+    plan.weak_spots.ok_or(error)?;
+    cluster.remove_process(host);
+    cluster.failed.push(host);
+    Ok(())
 }
 
 /// Records the exit of a node, or fails if it has no good reason.
@@ -379,7 +398,7 @@ async fn start_node(
     disk: Option<&SimulatedDisk>,
     context: &RunContext,
     cluster: &SharedCluster,
-) -> turmoil::Result<Node> {
+) -> turmoil::Result<(Node, Option<Arc<Journal>>)> {
     let port = cluster.lock().peer_port(host);
     let injector = context.plan.weak_spots.map(|spots| {
         let Instrumentation { tally, trace, .. } = &context.instrumentation;
@@ -410,7 +429,11 @@ async fn start_node(
         host,
         cluster: cluster.clone(),
     };
-    Ok(Node::start_from(stored, config, network, listener)?)
+    let journal = stored.as_ref().map(|it| Arc::clone(it.journal()));
+    Ok((
+        Node::start_from(stored, config, network, listener)?,
+        journal,
+    ))
 }
 
 /// The network of one host. It notes the first call of a copy to its original.

@@ -413,6 +413,10 @@ impl Simulation<'_> {
             self.count("old node rejoined");
             stopped.push((host, 0));
         }
+        for host in mem::take(&mut self.cluster.lock().failed) {
+            self.count("disk failed");
+            stopped.push((host, 0));
+        }
         for (host, back_ms) in stopped {
             self.hosts.start_after(host, back_ms);
         }

@@ -82,6 +82,8 @@ pub(super) struct ClusterState {
     pub(super) removed: Vec<usize>,
     /// Hosts whose nodes have yielded to a successor, and must start again.
     pub(super) rejoining: Vec<usize>,
+    /// Hosts whose processes have exited because their disks failed.
+    pub(super) failed: Vec<usize>,
     /// Whether the clients have ended, so that all open snapshots are abandoned.
     pub(super) has_no_clients: bool,
     pub(super) atomic_commitment: AtomicCommitment,
