@@ -361,6 +361,11 @@ alias prove := soak
 coverage:
     .ci/coverage 90 common engine database local http security server client
 
+# Print the lines of the server that random programs never reach
+[group('tests of the tests')]
+coverage-of-programs:
+    .ci/coverage --programs engine database local cluster
+
 # Run the locks of the server under thousands of schedules; NAME picks scenarios
 [group('single suites')]
 interleavings *NAME:

@@ -23,7 +23,10 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep, sleep_until},
 };
-use trandb_common::{Key, limits::LOCK_WAIT_MAX};
+use trandb_common::{
+    Key,
+    limits::{ATTEMPT_GRACE, LOCK_WAIT_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+};
 use trandb_database::{
     Shards,
     hook::{Hook, Hooked},
@@ -305,29 +308,34 @@ impl FaultInjector {
         }
     }
 
-    /// Lets a lost step of a transaction arrive after all.
+    /// Lets a lost step of a transaction arrive after all, and again when the shard has forgotten its attempt.
     fn deliver_late<S: Shards>(&self, inner: &Arc<S>, shard: ShardId, command: &Command) {
         let Some(attempt) = attempt_of(command).filter(|_| self.faults.has_late_requests) else {
             return;
         };
         let (faults, inner, command) = (self.clone(), Arc::clone(inner), command.clone());
         task::spawn(async move {
-            sleep(faults.draw_stall()).await;
-            faults.tally.count("shard request late");
-            let is_over = faults.finalized.lock().contains(&(shard, attempt));
-            let reply = inner
-                .execute(shard, &command, Instant::now() + LOCK_WAIT_MAX)
-                .await;
-            let reply = faults.log_result(
-                shard,
-                format_args!("{} late", CommandSummary(&command)),
-                reply,
-            );
-            let has_locked = reply.is_ok_and(|it| matches!(it.plain(), Reply::VoteYes { .. }));
-            assert!(
-                !(is_over && has_locked),
-                "a finalized attempt has locked its keys again"
-            );
+            for delay in [
+                faults.draw_stall(),
+                TRANSACTION_TIMEOUT_DEFAULT + ATTEMPT_GRACE,
+            ] {
+                sleep(delay).await;
+                faults.tally.count("shard request late");
+                let is_over = faults.finalized.lock().contains(&(shard, attempt));
+                let reply = inner
+                    .execute(shard, &command, Instant::now() + LOCK_WAIT_MAX)
+                    .await;
+                let reply = faults.log_result(
+                    shard,
+                    format_args!("{} late", CommandSummary(&command)),
+                    reply,
+                );
+                let has_locked = reply.is_ok_and(|it| matches!(it.plain(), Reply::VoteYes { .. }));
+                assert!(
+                    !(is_over && has_locked),
+                    "a finalized attempt has locked its keys again"
+                );
+            }
         });
     }
 
@@ -478,9 +486,6 @@ impl FaultInjector {
                 Some(Loss::ResponseLost) => execute.await.and(Err(ShardError::Unknown)),
             }
         };
-        if let (Command::Finalize(finalize), Ok(_)) = (command, &reply) {
-            self.finalized.lock().insert((shard, finalize.attempt));
-        }
         let reply = self.log_result(shard, format_args!("{}", CommandSummary(command)), reply);
         self.maybe_crash_coordinator(command).await;
         self.maybe_pause().await;
@@ -518,7 +523,11 @@ impl<S: Shards> Hook<S> for FaultInjector {
     ) -> Result<Reply, ShardError> {
         self.reach(shard, deadline).await?;
         let execute = inner.execute(shard, command, deadline);
-        self.disturb(inner, shard, command, execute).await
+        let reply = self.disturb(inner, shard, command, execute).await;
+        if let (Command::Finalize(finalize), Ok(Reply::Finalized)) = (command, &reply) {
+            self.finalized.lock().insert((shard, finalize.attempt));
+        }
+        reply
     }
 
     async fn execute_gated(

@@ -470,9 +470,10 @@ impl<'a, D: Backend> Driver<'a, D> {
             self.delete_all_keys().await;
         }
         // Deleting the range makes this transaction conflict with every write. So its event comes last, even in a
-        // cluster.
+        // cluster. Where ranges are limited, the puts reach all keys.
+        let may_delete = has_ranges && self.environment.limits.range_keys.is_none();
         let mut writes =
-            Vec::from_iter(has_ranges.then(|| Write::DeleteRange(Range::prefix(PREFIX))));
+            Vec::from_iter(may_delete.then(|| Write::DeleteRange(Range::prefix(PREFIX))));
         writes.extend(Generator::watched_keys().map(|key| Write::Put(key, END.into(), None, None)));
         let end = lock(&self.generator).as_admin(Call::Commit(Transaction {
             writes,

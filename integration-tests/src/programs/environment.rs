@@ -12,7 +12,7 @@ use trandb_model::{
 use super::Clock;
 use crate::{
     faults::{memory_pressure, outage, restarts::Restarts},
-    scenario::{ClusterPlan, Operation, Scenario, Setup},
+    scenario::{ClusterPlan, Operation, Scenario, Setup, SmallLimits},
 };
 
 /// The manual allows about a second for a leader without a majority. Slow links add to that.
@@ -33,7 +33,8 @@ pub(super) fn of(
         && !is_cluster
         && scenario.shard_faults.is_empty()
         && scenario.lock_contention.is_empty()
-        && scenario.restarts.is_none();
+        && scenario.restarts.is_none()
+        && !may_overload(limits);
     let has_small_budgets =
         scenario.setup != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
     let has_large_results = program.has(Feature::LargeValues) || program.has(Feature::ManyKeys);
@@ -51,6 +52,7 @@ pub(super) fn of(
             .or(limits.get(Limit::PageSlackKeys))
             .is_some(),
         has_small_budgets,
+        has_few_snapshots: limits.get(Limit::Snapshots).is_some(),
         has_large_results,
         retains_few_results: limits.get(Limit::RetainedResultBytes).is_some(),
         has_full_disks: has_operation(|it| matches!(it, Operation::FillDisk(..)))
@@ -78,9 +80,16 @@ pub(super) fn of(
         limits: SizeLimits {
             appended_value_bytes: limits.get(Limit::AppendedValueBytes),
             session_keys: limits.get(Limit::SessionKeys),
+            range_keys: limits.get(Limit::RangeKeys),
+            read_bytes: limits.get(Limit::ReadBytes),
             has_one_shard: !is_cluster && scenario.setup.shards == 1,
         },
     }
+}
+
+/// Whether the limits make a shard refuse calls for a while, as a fault does.
+fn may_overload(limits: &SmallLimits) -> bool {
+    limits.get(Limit::Attempts).is_some()
 }
 
 fn calm(scenario: &Scenario, clock: Clock) -> Option<Range<Duration>> {
@@ -88,6 +97,7 @@ fn calm(scenario: &Scenario, clock: Clock) -> Option<Range<Duration>> {
         && scenario.shard_faults.are_absorbed()
         && scenario.lock_contention.is_empty()
         && scenario.restarts.is_none()
+        && !may_overload(&scenario.limits)
         // A request that finds no room in a lock queue may starve.
         && scenario.limits.get(Limit::LockQueueBytes).is_none();
     let plan = scenario.cluster_plan.as_ref();

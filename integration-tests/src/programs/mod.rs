@@ -150,6 +150,10 @@ pub fn with_limits_and_copies(mut scenario: Scenario) -> Scenario {
     if has(Feature::ManyKeys) {
         limits.0.values_mut().for_each(|value| *value *= 50);
     }
+    let mut rng = scenario.seed.rng("pressure");
+    if !has_copies && !has(Feature::LargeValues) && !has(Feature::ManyKeys) && rng.u8(..4) == 0 {
+        limits.add_pressure(&mut rng);
+    }
     (scenario.limits, scenario.has_copies) = (limits, has_copies);
     scenario
 }
@@ -316,8 +320,8 @@ fn with_program(seed: Seed, mut program: Program) -> Scenario {
     scenario
 }
 
-/// Whether one database serves the requests and runs the maintenance, as in a real server. Only then does the maintenance
-/// get the work that requests leave to it. Harder faults would end the maintenance for good, so it then has its own.
+/// Whether one database serves the requests and runs the maintenance, as in a real server. Only then does the
+/// maintenance get the work that requests leave to it. Harder faults would end it for good, so it then has its own.
 pub(crate) fn has_one_database(scenario: &Scenario) -> bool {
     scenario.program.is_some() && scenario.shard_faults.are_absorbed()
 }

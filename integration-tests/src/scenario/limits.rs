@@ -23,6 +23,17 @@ const OF_RARE_CALLS: [Limit; 7] = [
     Limit::SessionEndings,
 ];
 
+/// The limits that refuse or delay calls. They would hide other paths, so only a scenario under pressure lowers them.
+const OF_PRESSURE: [Limit; 7] = [
+    Limit::RangeKeys,
+    Limit::ReadBytes,
+    Limit::Attempts,
+    Limit::Snapshots,
+    Limit::SessionDeletionKeys,
+    Limit::OwnReadAheadBytes,
+    Limit::SmallReplyBytes,
+];
+
 /// The values at which the few keys of a program reach a limit.
 fn small_values(limit: Limit) -> RangeInclusive<usize> {
     match limit {
@@ -30,7 +41,10 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         Limit::AppendedValueBytes => 20..=24,
         // So does each row.
         Limit::PageBytes => 150..=500,
-        Limit::OutlinedValueBytes => 0..=5,
+        // So do the values of all keys, and the smallest page.
+        Limit::ReadBytes => 320..=400,
+        Limit::Attempts => 10..=40,
+        Limit::OutlinedValueBytes | Limit::OwnReadAheadBytes | Limit::SmallReplyBytes => 0..=5,
         // So do all failed checks of a transaction.
         Limit::RetainedResultBytes => 900..=1_000,
         Limit::DeliveryBytes | Limit::CatchUpBytes => 1..=400,
@@ -45,6 +59,9 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         | Limit::OrphanBatch
         | Limit::SessionEndings => 1..=1,
         Limit::SessionKeys
+        | Limit::RangeKeys
+        | Limit::Snapshots
+        | Limit::SessionDeletionKeys
         | Limit::PageSlackKeys
         | Limit::RetimedKeys
         | Limit::DueKeys
@@ -73,6 +90,8 @@ impl SmallLimits {
         Limit::ApplyBatch,
         Limit::Proposals,
         Limit::BatchBytes,
+        Limit::SessionDeletionKeys,
+        Limit::SmallReplyBytes,
     ];
 
     /// Lowers none of the limits, or a share of them. One that is always small would hide the others behind it.
@@ -83,7 +102,20 @@ impl SmallLimits {
             let is_rare = quarters > 0 && OF_RARE_CALLS.contains(limit);
             (rng.u8(..4) < quarters || is_rare).then_some((*limit, value))
         };
-        Self(Limit::ALL.iter().filter_map(lower).collect())
+        let ordinary = Limit::ALL.iter().filter(|it| !OF_PRESSURE.contains(it));
+        Self(ordinary.filter_map(lower).collect())
+    }
+
+    /// Lowers two thirds of the limits that refuse or delay calls. The values of the scenario must be small.
+    pub fn add_pressure(&mut self, rng: &mut Rng) {
+        let mut lowered = Vec::from_iter(OF_PRESSURE.into_iter().filter(|_| rng.u8(..3) > 0));
+        // A row must fit into a page, and a page into a read.
+        lowered.push(Limit::AppendedValueBytes);
+        for limit in lowered {
+            self.0.insert(limit, rng.usize(small_values(limit)));
+        }
+        let smallest_page = *small_values(Limit::PageBytes).start();
+        self.0.insert(Limit::PageBytes, smallest_page);
     }
 
     /// The value of a limit, if it is lowered.

@@ -36,14 +36,7 @@ const SEEDS: u64 = 150;
 
 /// The parts of the API that no simulated program reaches, by their endings, and the tests that have them.
 const ELSEWHERE: &[(&str, &[&str])] = &[
-    (
-        "contract",
-        &[
-            " x-request-id",
-            "error key_too_long",
-            "error transaction_too_large",
-        ],
-    ),
+    ("contract", &[" x-request-id", "error key_too_long"]),
     (
         "simulation::sockets, since a backup uses a thread",
         &["GET /backup"],

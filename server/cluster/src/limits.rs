@@ -2,7 +2,7 @@
 //!
 //! They cannot be configured, but a small memory ceiling lowers the sizes of queues and logs. Operators choose what
 //! [`Config`](crate::node::Config) and [`Settings`](crate::group::Settings) contain. The limits
-//! promised to clients are in [`trandb_common::limits`], and those that simulations lower in [`Limits`].
+//! promised to clients are in [`trandb_common::limits`], and those that simulations lower in [`trandb_engine::Limits`].
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use trandb_common::limits::{
     PEER_BODY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX,
 };
 use trandb_database::ceiling::{Ceiling, Share};
-use trandb_engine::{Limit, Limits};
 
 // Cluster.
 
@@ -215,9 +214,6 @@ pub const BATCH_QUEUE_MAX: usize = 65_536;
 pub const BATCH_DEADLINE_SPREAD: Duration = Duration::from_millis(10);
 
 // Forwarded commands.
-
-/// Size from which a forwarded command needs room in its window, in bytes. Batches of small commands stay below it.
-pub const FORWARD_WINDOW_FROM_BYTES: usize = 2 * Limits::DEFAULT.of(Limit::BatchBytes);
 
 /// Maximum size of the large commands that a node has forwarded to one shard and that are unanswered, in bytes. It fits
 /// two of the largest values.

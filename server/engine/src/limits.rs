@@ -1,4 +1,4 @@
-//! The limits that cut a page, end a batch, fill a queue, or bound a value or a session.
+//! The limits that cut a page, end a batch, fill a queue, or bound a request.
 //!
 //! A server always has the [default](Limits::DEFAULT) of each. A simulation installs small [`Limits`] on its thread, so
 //! that a few keys reach a second page or a full queue. All nodes of a simulation share that thread, so their replicas
@@ -7,8 +7,9 @@
 use std::cell::Cell;
 
 use trandb_common::limits::{
-    KEY_BYTES_MAX, LOCK_QUEUE_BYTES_MAX, RETAINED_RESULT_BYTES_MAX, SESSION_KEYS_MAX,
-    TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
+    ATTEMPTS_MAX, KEY_BYTES_MAX, LOCK_QUEUE_BYTES_MAX, RANGE_KEYS_MAX, RETAINED_RESULT_BYTES_MAX,
+    SESSION_KEYS_MAX, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX,
+    VALUE_BYTES_MAX,
 };
 
 /// The size that a result has beside its key and value, in bytes.
@@ -107,6 +108,20 @@ limits! {
     Proposals = 4096,
     /// The size at which a batch of commands, or the response to a batch of reads, ends.
     BatchBytes = 256 * KIB,
+    /// The keys of a range that a transaction deletes, or reads without a limit.
+    RangeKeys = RANGE_KEYS_MAX,
+    /// The size of all that one request reads. It fits a page.
+    ReadBytes = TRANSACTION_BYTES_MAX,
+    /// The prepared and finalized attempts of a shard.
+    Attempts = ATTEMPTS_MAX,
+    /// The views of a shard.
+    Snapshots = SNAPSHOTS_MAX,
+    /// The keys of the large sessions that a node deletes at the same time. A larger session is deleted alone.
+    SessionDeletionKeys = 1024,
+    /// The size of the records that a full watcher may read ahead without the shared memory.
+    OwnReadAheadBytes = 512 * KIB,
+    /// The size of a reply to another node that needs no room in the memory.
+    SmallReplyBytes = 64 * KIB,
 }
 
 const COUNT: usize = Limit::ALL.len();
@@ -127,11 +142,6 @@ impl Limits {
     /// The limits of this thread.
     pub fn current() -> Self {
         Self(VALUES.get())
-    }
-
-    /// The value of one limit.
-    pub const fn of(&self, limit: Limit) -> usize {
-        self.0[limit as usize]
     }
 
     /// Changes one limit.

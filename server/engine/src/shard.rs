@@ -81,7 +81,7 @@ pub struct Shard {
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<RunningBackup>,
-    /// Like the backup's view, it is no part of the replicated state.
+    /// The steady time of the backup's lock, from which it counts times to live. It is no part of the replicated state.
     backup_moment: Option<LogTime>,
     views: Views,
     sessions: SessionDeadlines,

@@ -8,7 +8,7 @@ use crate::{
         ChangeKind, Check, Claim, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version,
         Write,
     },
-    spec::{Now, Store, TtlShown, View},
+    spec::{Entry, Now, Store, TtlShown, View},
 };
 
 /// The largest value that a watch delivers. For a larger value it reports only the size.
@@ -53,6 +53,8 @@ pub(super) enum Fact<'a> {
     Overfills(&'a Transaction, Vec<&'a Transaction>),
     /// The transaction may need more memory than the values that it replaces.
     AddsData(&'a Transaction),
+    /// The transaction may read or delete too much, while this number of keys may change.
+    IsTooLarge(&'a Transaction, usize),
     /// The claims refuse the transaction with this reason.
     IsExcluded(&'a Transaction, &'a str),
     /// A claim covers one of the keys.
@@ -152,6 +154,7 @@ impl Fact<'_> {
             | Self::HasKey(_)
             | Self::Overfills(..)
             | Self::AddsData(_)
+            | Self::IsTooLarge(..)
             | Self::IsExcluded(..)
             | Self::CoversAny(_)
             | Self::HasClaim(..)
@@ -217,10 +220,7 @@ impl Fact<'_> {
                 "a response names the wrong version",
             ),
             Self::HasCount(ranges, count) => {
-                let entries = || {
-                    let stored = ranges.iter().flat_map(|range| store.range(range));
-                    stored.filter(|(_, entry)| !entry.is_due(now))
-                };
+                let entries = || unexpired(store, ranges, now);
                 let certain = entries()
                     .filter(|(key, entry)| !entry.may_be_due(now) || awaits_expiry(key))
                     .count();
@@ -230,12 +230,8 @@ impl Fact<'_> {
                 )
             }
             Self::HasAbout(ranges, count, restless) => {
-                let resting = || {
-                    ranges
-                        .iter()
-                        .flat_map(|range| store.range(range))
-                        .filter(|(key, entry)| !restless.contains(key) && !entry.is_due(now))
-                };
+                let resting =
+                    || unexpired(store, ranges, now).filter(|(key, _)| !restless.contains(key));
                 let certain = resting()
                     .filter(|(_, entry)| !store.may_vanish(entry, now))
                     .count();
@@ -245,10 +241,7 @@ impl Fact<'_> {
                 )
             }
             Self::HasKey(ranges) => (
-                ranges
-                    .iter()
-                    .flat_map(|range| store.range(range))
-                    .any(|(_, entry)| !entry.is_due(now)),
+                unexpired(store, ranges, now).next().is_some(),
                 "a listing has an empty folder",
             ),
             Self::Fails(check) => (
@@ -266,6 +259,10 @@ impl Fact<'_> {
             Self::AddsData(transaction) => (
                 store.may_grow_by(transaction, now),
                 "a write that adds no data is refused for lack of memory",
+            ),
+            Self::IsTooLarge(transaction, restless) => (
+                store.may_be_too_large(transaction, *restless),
+                "a transaction is refused although it fits the limits",
             ),
             Self::IsExcluded(transaction, reason) => (
                 store.claim_refusals(transaction).contains(reason),
@@ -287,6 +284,16 @@ impl Fact<'_> {
         };
         holds.then_some(()).ok_or_else(|| anomaly.to_owned())
     }
+}
+
+/// The keys of some ranges whose times to live may not have ended.
+fn unexpired<'a>(
+    store: &'a Store,
+    ranges: &[Range],
+    now: Now,
+) -> impl Iterator<Item = (&'a Key, &'a Entry)> {
+    let stored = ranges.iter().flat_map(|range| store.range(range));
+    stored.filter(move |(_, entry)| !entry.is_due(now))
 }
 
 impl Deletion<'_> {

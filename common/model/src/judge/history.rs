@@ -28,7 +28,7 @@ pub struct Environment {
     pub has_partitions: bool,
     /// Whether nodes or shards may fail or be slow.
     pub has_faults: bool,
-    /// The period in which the server must absorb the faults. No call that is sent in it may fail or hang because of them.
+    /// The period in which the server must absorb the faults. They may not make a call of this period fail or hang.
     pub calm: Range<Duration>,
     /// Whether a process may restart, and so lose what it has in memory only.
     pub has_restarts: bool,
@@ -36,6 +36,8 @@ pub struct Environment {
     pub has_short_pages: bool,
     /// Whether the budgets are so small that they may fill.
     pub has_small_budgets: bool,
+    /// Whether the snapshots may reach their limit.
+    pub has_few_snapshots: bool,
     /// Whether results may be too large to be retained.
     pub has_large_results: bool,
     /// Whether even small results may be too large to be retained.
@@ -50,8 +52,8 @@ pub struct Environment {
     pub outage: Duration,
     /// The most by which the reported age of a stale read is too low. `None` if there is no bound.
     pub age_error: Option<Duration>,
-    /// The longest time for which the memory that a write needs may depend on a value that was replaced. `None` if there
-    /// is no bound.
+    /// The longest time for which the memory that a write needs may depend on a value that was replaced. `None` if
+    /// there is no bound.
     pub memory_lag: Option<Duration>,
     /// The limits of sizes.
     pub limits: SizeLimits,

@@ -112,6 +112,7 @@ fn check_transient(
             "a request is refused for lack of memory",
         ),
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
+        503 if problem.reason == "too_many_snapshots" && environment.has_few_snapshots => Ok(()),
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
         // A backup whose node has crashed keeps the next one out for a minute.
         503 if problem.code == "overloaded" && is_backup && environment.has_restarts => Ok(()),
@@ -173,6 +174,7 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
         ],
         Call::Commit(_) => &[
             "conflict",
+            "transaction_too_large",
             "key_not_found",
             "not_an_integer",
             "integer_overflow",
@@ -188,7 +190,8 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
 
 fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'static str> {
     let environment = &history.environment;
-    let may_be_inconsistent = environment.has_faults || environment.has_small_budgets;
+    let may_be_inconsistent =
+        environment.has_faults || environment.has_small_budgets || environment.has_few_snapshots;
     match (call, reply) {
         (Call::Read(Query::Get(_, condition) | Query::Head(_, condition), _), reply) => {
             let fits = match (condition, reply) {

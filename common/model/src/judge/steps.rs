@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     api::{
-        Call, ChangeKind, Check, Claim, Id, Key, Page, Problem, Query, Range, Read, Reply, Rows,
-        Transaction, WatchStart,
+        Call, ChangeKind, Check, Claim, Id, Key, PREFIX, Page, Problem, Query, Range, Read, Reply,
+        Rows, Transaction, WatchStart,
     },
     spec::{CLAIM_ENDED, CLAIMED, TtlShown, View},
 };
@@ -159,6 +159,11 @@ impl<'a> Splitter<'a> {
                 transaction,
                 prepared.collect(),
             ))]);
+        }
+        if problem.code == "transaction_too_large" {
+            let all = [Range::prefix(PREFIX)];
+            let restless = &self.restless(attempt.first, &all) | &self.restless(refused, &all);
+            return Ok(vec![observe(Fact::IsTooLarge(transaction, restless.len()))]);
         }
         let lacks_session = problem.reason == "session_required";
         if matches!(problem.status, 404 | 413 | 422) || lacks_session {

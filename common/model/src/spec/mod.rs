@@ -6,6 +6,7 @@
 mod claims;
 mod rights;
 mod sessions;
+mod sizes;
 mod store;
 mod time;
 mod view;

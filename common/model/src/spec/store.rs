@@ -20,7 +20,7 @@ pub struct Store {
     pub sessions: Sessions,
     /// The claims.
     pub claims: Claims,
-    limits: SizeLimits,
+    pub(super) limits: SizeLimits,
 }
 
 /// The limits of a database that a run can reach. `None` is a limit beyond all of its calls.
@@ -30,6 +30,10 @@ pub struct SizeLimits {
     pub appended_value_bytes: Option<usize>,
     /// The most keys of one session in one shard.
     pub session_keys: Option<usize>,
+    /// The most keys of a range that a transaction deletes, or reads without a limit.
+    pub range_keys: Option<usize>,
+    /// The greatest size of all that a transaction reads, in bytes.
+    pub read_bytes: Option<usize>,
     /// Whether all keys are in one shard, so that the limit of a session is exact.
     pub has_one_shard: bool,
 }
@@ -101,6 +105,8 @@ pub enum Refusal {
     SessionFull(Id),
     /// The claims exclude the transaction, with the reason of the error.
     Claim(&'static str),
+    /// A range has too many keys, or the reads have too many bytes.
+    TooLarge,
     /// The transaction looks at a key that has certainly expired.
     Expired(Key),
 }
@@ -192,6 +198,9 @@ impl Store {
             .position(|check| !self.holds(check, now))
         {
             return Err(Refusal::Check(index));
+        }
+        if self.is_too_large(transaction, now) {
+            return Err(Refusal::TooLarge);
         }
         let mut effect = Effect {
             claim: transaction.claim.clone(),

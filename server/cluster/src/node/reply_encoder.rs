@@ -12,15 +12,13 @@ use tokio::{
 };
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
 use trandb_database::ceiling::{Booking, Ceiling, Counted, Pool, Share};
+use trandb_engine::Limit;
 
 use super::messages::{
     request_error::{RequestError, RouteError},
     shard_request::ShardRequest,
     shard_response::RouteResult,
 };
-
-/// The largest reply that needs no room, in bytes.
-const SMALL_BYTES: usize = 64 * 1024;
 
 /// The time between two checks for room below the ceiling.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -57,10 +55,10 @@ impl ReplyEncoder {
         encode: impl FnOnce(RouteResult) -> Bytes,
     ) -> Bytes {
         let bytes = postcard::serialized_size(&result).unwrap_or_default();
-        if bytes <= SMALL_BYTES {
+        if !Limit::SmallReplyBytes.is_exceeded_by(bytes) {
             return encode(result);
         }
-        let error = if bytes + SMALL_BYTES <= PEER_BODY_BYTES_MAX {
+        let error = if bytes + Limit::SmallReplyBytes.get() <= PEER_BODY_BYTES_MAX {
             let deadline = operation.reply_deadline(deadline);
             let room = timeout_at(deadline, self.wait_for_room(bytes as u64));
             if let Ok((room, _booking)) = Box::pin(room).await {

@@ -14,7 +14,7 @@ use trandb_common::{
     limits::{TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT},
 };
 use trandb_engine::{
-    Check, Layout, Query, QueryReply, SessionQuery, SessionReply, SessionStep, ShardId,
+    Check, Layout, Limit, Query, QueryReply, SessionQuery, SessionReply, SessionStep, ShardId,
     ValidTransaction,
 };
 
@@ -23,11 +23,8 @@ use crate::{
     transactions::TransactionSpec,
 };
 
-/// The keys that the deletions of a node have together. A larger session is deleted alone.
-const KEYS_UNDER_WAY_MAX: u32 = 1024;
-
-/// The most keys of a session whose deletion never waits for others.
-const SMALL_SESSION_KEYS: u64 = 16;
+/// A session with at most this fraction of [`Limit::SessionDeletionKeys`] never waits for other deletions.
+const SMALL_SESSION_DIVISOR: u64 = 64;
 
 /// Longest wait for a release before a shard is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -66,7 +63,7 @@ impl Default for SessionDeletions {
     fn default() -> Self {
         Self {
             by_session: SharedByKey::default(),
-            keys: Semaphore::new(KEYS_UNDER_WAY_MAX as usize),
+            keys: Semaphore::new(Limit::SessionDeletionKeys.get()),
         }
     }
 }
@@ -101,12 +98,12 @@ impl<S: Shards> Database<S> {
             .into_iter()
             .map(|shard| self.estimate_keys(session, shard));
         let keys: u64 = try_join_all(counts).await?.into_iter().sum();
-        if keys <= SMALL_SESSION_KEYS {
+        let most = Limit::SessionDeletionKeys.get() as u64;
+        if keys <= most / SMALL_SESSION_DIVISOR {
             return Ok(None);
         }
-        let permits = u32::try_from(keys)
-            .unwrap_or(u32::MAX)
-            .min(KEYS_UNDER_WAY_MAX);
+        Limit::SessionDeletionKeys.note_reached();
+        let permits = u32::try_from(keys.min(most)).expect("a small limit");
         match timeout(
             TRANSACTION_TIMEOUT_DEFAULT,
             self.session_deletions.keys.acquire_many(permits),

@@ -5,9 +5,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::task::yield_now;
-use trandb_common::{
-    Key, limits::TRANSACTION_BYTES_MAX, predicate::RangeRead, wire::keys::KeyPage,
-};
+use trandb_common::{Key, predicate::RangeRead, wire::keys::KeyPage};
 use trandb_engine::{
     FolderQuery, Folders, Layout, Limit, ListQuery, ListedEntry, LogTime, Page, Query, QueryReply,
     RangeRow, Shard, ShardId, ViewError, Withheld,
@@ -76,7 +74,7 @@ impl StaleRead<'_> {
             })
         });
         let bytes: usize = rows.iter().flatten().map(|row| row.found.value.len()).sum();
-        if read.is_ok() && bytes > TRANSACTION_BYTES_MAX {
+        if read.is_ok() && Limit::ReadBytes.is_exceeded_by(bytes) {
             return Err(Error::Snapshot(ViewError::TooMuchRead(bytes as u64)));
         }
         self.finish(read.map(|()| rows))

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::{join_all, try_join_all};
-use trandb_common::{Key, SnapshotId, limits::TRANSACTION_BYTES_MAX, predicate::RangeRead};
+use trandb_common::{Key, SnapshotId, predicate::RangeRead};
 use trandb_engine::{
-    AttemptId, Folders, Layout, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow, ShardId,
-    ViewError, ViewRead, ViewReply, Withheld,
+    AttemptId, Folders, Layout, Limit, ListQuery, ListedEntry, Page, Query, QueryReply, RangeRow,
+    ShardId, ViewError, ViewRead, ViewReply, Withheld,
 };
 
 use super::{Snapshots, id::only_shard};
@@ -94,7 +94,7 @@ impl<S: Shards> Snapshots<S> {
                 bytes += row.found.value.len();
                 rows.insert(row.key.clone(), row);
             }
-            if bytes > TRANSACTION_BYTES_MAX {
+            if Limit::ReadBytes.is_exceeded_by(bytes) {
                 return Err(Error::Snapshot(ViewError::TooMuchRead(bytes as u64)));
             }
         }

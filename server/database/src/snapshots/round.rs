@@ -35,8 +35,8 @@ pub(super) struct Round<'a, S> {
 }
 
 impl<'a, S: Shards> Round<'a, S> {
-    /// Creates a round for a request that has begun at `since`. The round waits only for writers that are older than
-    /// the request, so each further round has fewer writers ahead of it (I14).
+    /// Creates a round for a request that has begun at `since`. The round gives way only to writers that are older
+    /// than the request, so each further round has fewer writers ahead of it (I14).
     pub(super) fn new(
         shards: &'a S,
         context: &'a TransactionContext,
@@ -136,6 +136,7 @@ impl<'a, S: Shards> Round<'a, S> {
                         .in_span(Stage::Lock)
                         .await,
                 ),
+                Reply::Locked(_) => return Err(Error::LockTimeout),
                 Reply::Refused(Refusal::Overloaded) => return Err(Error::TooManySnapshots),
                 _ => return Err(Error::ShardUnavailable),
             }

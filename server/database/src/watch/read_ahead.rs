@@ -6,11 +6,9 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
+use trandb_engine::Limit;
 
 use crate::ceiling::{Ceiling, Measure, Pool, Share};
-
-/// The bytes that each reservation may use without drawing on the shared memory.
-const OWN_BYTES: usize = 512 << 10;
 
 /// One reservation in the shared memory.
 #[derive(Debug)]
@@ -45,7 +43,10 @@ impl ReadAhead {
             .reserved
             .as_ref()
             .map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing = bytes.saturating_sub(OWN_BYTES + reserved) as u64;
+        let missing = bytes.saturating_sub(Limit::OwnReadAheadBytes.get() + reserved) as u64;
+        if missing > 0 {
+            Limit::OwnReadAheadBytes.note_reached();
+        }
         let is_beyond_pool = reserved as u64 + missing > self.ceiling.share(Share::READ_AHEAD);
         if is_beyond_pool || (missing > 0 && self.ceiling.calls_for(Measure::FREEZE_BUFFERS)) {
             return false;

@@ -31,7 +31,8 @@ pub struct ViewCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ViewStep {
     /// Locks the prefix, and starts the change log. Replies: [`Ack`](crate::Reply::Ack) if the keys stand still,
-    /// [`Busy`](crate::Reply::Busy) or [`Refused`](crate::Reply::Refused).
+    /// [`Busy`](crate::Reply::Busy), [`Refused`](crate::Reply::Refused), or [`Locked`](crate::Reply::Locked) if an
+    /// older writer waits. That writer may wait for this round at another shard, so the round must then give way.
     Lock {
         /// The prefix.
         prefix: String,

@@ -4,7 +4,7 @@
 //! or any command with a time that names the key. Expiry thus has a place in the log like a delete, and a
 //! transaction that has checked a key keeps it until its finalize.
 
-use trandb_common::{Key, Value, Version, limits::TRANSACTION_BYTES_MAX};
+use trandb_common::{Key, Value, Version};
 
 use super::Shard;
 use crate::{
@@ -126,7 +126,7 @@ impl Shard {
         mut bytes: u64,
     ) -> Result<Vec<Option<VersionedValue>>, Refusal> {
         let check_size = |bytes| {
-            (bytes <= TRANSACTION_BYTES_MAX as u64)
+            (!Limit::ReadBytes.is_exceeded_by(bytes))
                 .then_some(())
                 .ok_or(Refusal::TooMuchRead { bytes })
         };

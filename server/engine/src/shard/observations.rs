@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use trandb_common::{Key, Version, limits::TRANSACTION_BYTES_MAX};
+use trandb_common::{Key, Version};
 
 use super::Shard;
 use crate::{
-    AttemptId, Check, Decision, Decisions, LogTime, Observation, Query, QueryReply, TransactionOps,
-    Unsettled, VersionedValue, commands::command::read_bytes,
+    AttemptId, Check, Decision, Decisions, Limit, LogTime, Observation, Query, QueryReply,
+    TransactionOps, Unsettled, VersionedValue, commands::command::read_bytes,
 };
 
 /// The values of committed writes that are not applied yet.
@@ -42,7 +42,7 @@ impl Shard {
         let read = reads.iter().map(|found| Some(found.as_ref()?.version));
         let versions = checked.chain(read).collect();
         let read_bytes = read_bytes(&reads);
-        if read_bytes > TRANSACTION_BYTES_MAX as u64 {
+        if Limit::ReadBytes.is_exceeded_by(read_bytes) {
             reads.clear();
         }
         Ok(Observation {

@@ -112,9 +112,9 @@ impl Shard {
     ) -> Option<AttemptId> {
         let deletion_blocker = |range: &KeyRange| {
             let is_free = self.locks.is_empty() && self.backup_lock().is_none();
-            let keys = self
-                .entries_in(range)
-                .take(if is_free { 0 } else { RANGE_KEYS_MAX });
+            let keys =
+                self.entries_in(range)
+                    .take(if is_free { 0 } else { Limit::RangeKeys.get() });
             keys.map(Entry::to_key)
                 .find_map(|key| self.write_blocker(&key))
         };
@@ -177,7 +177,7 @@ impl Shard {
             let count = size.keys.push_mut(0);
             for entry in self
                 .entries_in(whole.range)
-                .take(size_check::KEYS_MAX)
+                .take(size_check::tolerated(Limit::RangeKeys))
                 .filter(is_alive)
             {
                 *count += 1;
@@ -206,7 +206,7 @@ impl Shard {
         };
         let checks = predicates.range_checks.iter();
         let checks = checks.map(|check| without_rows(self.sum_for_check(check)));
-        let mut room = TRANSACTION_BYTES_MAX as u64;
+        let mut room = Limit::ReadBytes.get() as u64;
         let reads = predicates.range_reads.iter().map(|read| {
             let entries = in_order(self.entries_in(&read.range), read.reverse);
             let shards = self.spread_of(&read.range, extension.shards);
@@ -216,7 +216,7 @@ impl Shard {
             part
         });
         let deletes = predicates.range_deletes.iter().map(|delete| {
-            let entries = self.entries_in(&delete.range).take(RANGE_KEYS_MAX);
+            let entries = self.entries_in(&delete.range).take(Limit::RangeKeys.get());
             without_rows(RangeSum {
                 count: self.count_in(&delete.range) as u64,
                 bytes: entries.map(|entry| row_bytes(entry.key, &[])).sum(),
@@ -286,7 +286,7 @@ impl Shard {
     ) -> RangePart {
         let mut withheld = withheld.filter(|_| share.is_some());
         let (mut part, mut taken, mut whole_bytes) = (RangePart::default(), Vec::new(), 0);
-        let most = share.unwrap_or(PageShare::WHOLE);
+        let most = share.unwrap_or_else(PageShare::whole);
         let (mut groups, mut partition) = (0, None);
         for entry in entries {
             if partition.is_none_or(|partition| !entry.key.starts_with(partition)) {
@@ -336,11 +336,16 @@ impl Shard {
         bytes: u64,
     ) -> Result<(), Reply> {
         let written = part.bytes() as u64 + range::deleted_bytes(predicates, sums);
-        let bytes = written.max(bytes + range::read_bytes(predicates, sums));
+        let read = bytes + range::read_bytes(predicates, sums);
+        let bytes = written.max(read);
         let refusal = Reply::Refused(Refusal::TooMuchRead { bytes });
         match range::oversized(predicates, sums) {
             Some(index) => Err(refusal.with(ReplyExtension::TooManyKeys(index))),
-            None if bytes > TRANSACTION_BYTES_MAX as u64 => Err(refusal),
+            None if written > TRANSACTION_BYTES_MAX as u64
+                || Limit::ReadBytes.is_exceeded_by(read) =>
+            {
+                Err(refusal)
+            }
             None => Ok(()),
         }
     }

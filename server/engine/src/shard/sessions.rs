@@ -10,7 +10,6 @@ use std::{
 
 use trandb_common::{
     Key, SessionId,
-    limits::RANGE_KEYS_MAX,
     predicate::{Predicates, ValueTest},
 };
 
@@ -138,7 +137,8 @@ impl Shard {
             .filter(replaces)
             .filter_map(|write| self.entries.get(write.key()));
         let ranges = predicates.range_deletes.iter();
-        let deleted = ranges.flat_map(|delete| self.entries_in(&delete.range).take(RANGE_KEYS_MAX));
+        let deleted =
+            ranges.flat_map(|delete| self.entries_in(&delete.range).take(Limit::RangeKeys.get()));
         let members: BTreeMap<_, _> = written
             .chain(deleted)
             .filter_map(|entry| {
@@ -226,8 +226,10 @@ impl Shard {
         };
         let replaced = Some(old.counter).filter(|old| Some(*old) != counter);
         if let Some(session) = self.members.session_of(old.counter) {
-            let deadline = self.deadline_of_copy(old.counter, old.deadline, self.backup_moment());
-            self.entries.record_for_backup(key, deadline);
+            if let Some(moment) = self.backup_moment {
+                let deadline = self.deadline_of_copy(old.counter, old.deadline, moment);
+                self.entries.record_for_backup(key, deadline);
+            }
             if let Some(replaced) = replaced {
                 self.entries
                     .generations_mut()

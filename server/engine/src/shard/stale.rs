@@ -4,11 +4,11 @@
 
 use std::num::NonZeroU16;
 
-use trandb_common::{Key, limits::TRANSACTION_BYTES_MAX, predicate::RangeRead};
+use trandb_common::{Key, predicate::RangeRead};
 
 use super::Shard;
 use crate::{
-    LogTime, RangeRow,
+    Limit, LogTime, RangeRow,
     store::generations::in_order,
     transactions::range::{RangePart, share_of_view_page},
 };
@@ -29,6 +29,6 @@ impl Shard {
         let share = read
             .limit
             .map(|limit| share_of_view_page(limit, self.spread_of(&read.range, shards)));
-        self.take_part(entries, share, now, TRANSACTION_BYTES_MAX as u64, None)
+        self.take_part(entries, share, now, Limit::ReadBytes.get() as u64, None)
     }
 }

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use trandb_common::{
     Key, KeyRange, Ttl,
-    limits::{LIST_LIMIT_MAX, SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX, TRANSACTION_BYTES_MAX},
+    limits::{LIST_LIMIT_MAX, SNAPSHOT_WATCH_GRACE},
     predicate::RangeRead,
 };
 
 use super::Shard;
 use crate::{
-    AttemptId, ListedEntry, LogTime, OpenView, RangeRow, Refusal, Reply, Ticket, ViewCommand,
-    ViewError, ViewRead, ViewReply, ViewStep, Withheld,
+    AttemptId, Limit, ListedEntry, LogTime, OpenView, RangeRow, Refusal, Reply, Ticket,
+    ViewCommand, ViewError, ViewRead, ViewReply, ViewStep, Withheld,
     store::{
         entry::Entry,
         generations::{Changes, Seeker},
@@ -114,7 +114,7 @@ impl Shard {
             (_, None) if is_lock && (self.clock > expires || self.attempts.is_finalized(view)) => {
                 expired
             }
-            (_, None) if is_lock && self.views.len() >= SNAPSHOTS_MAX => {
+            (_, None) if is_lock && Limit::Snapshots.is_reached_by(self.views.len()) => {
                 Reply::Refused(Refusal::Overloaded)
             }
             (_, Some(State::Locked { is_granted, .. })) if is_lock && is_granted => Reply::Ack,
@@ -161,9 +161,7 @@ impl Shard {
         if !self.views.contains_key(&view) {
             // Lock rounds that follow each other must not starve a writer (I14).
             if let Some(older) = self.lock_queue.older_writer_in(ticket, &range) {
-                return Reply::Busy {
-                    holder: older.attempt,
-                };
+                return Reply::Locked(older.attempt);
             }
             let _ = self.keep_change_log(expires);
             self.locks.acquire_ranges(view, vec![range.clone()]);
@@ -310,7 +308,7 @@ impl Shard {
             }
             ViewRead::Page(page, shards) | ViewRead::Outline(page, shards) => {
                 let entries = entries(&page.range, page.reverse)?;
-                let room = TRANSACTION_BYTES_MAX as u64;
+                let room = Limit::ReadBytes.get() as u64;
                 let shards = self.spread_of(&page.range, *shards);
                 let share = page.limit.map(|limit| share_of_view_page(limit, shards));
                 let mut withheld = matches!(read, ViewRead::Outline(..)).then(Withheld::default);
@@ -407,7 +405,7 @@ impl Shard {
             .filter_map(|key| changes.undo_key(key, self.entries.get(key)));
         let entries: Vec<_> = entries.map(self.as_copy(changes, opened)).collect();
         let bytes = entries.iter().map(|entry| entry.value.len() as u64).sum();
-        if bytes > TRANSACTION_BYTES_MAX as u64 {
+        if Limit::ReadBytes.is_exceeded_by(bytes) {
             return Err(ViewError::TooMuchRead(bytes));
         }
         Ok(entries

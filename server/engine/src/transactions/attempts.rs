@@ -6,15 +6,15 @@
 //!
 //! A home whose budget for outcomes is full also keeps its own aborted attempts here, as finalized (I15).
 //!
-//! Prepared and finalized attempts together are limited to [`ATTEMPTS_MAX`].
+//! Prepared and finalized attempts together are limited to [`Limit::Attempts`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, KeyRange, Version, limits::ATTEMPTS_MAX, predicate::Predicates};
+use trandb_common::{Key, KeyRange, Version, predicate::Predicates};
 
 use crate::{
-    AttemptId, InDoubtAttempt, LogTime, Mutation, TransactionId, TransactionOps,
+    AttemptId, InDoubtAttempt, Limit, LogTime, Mutation, TransactionId, TransactionOps,
     store::entry::written_bytes,
 };
 
@@ -78,9 +78,9 @@ impl Attempts {
         self.finalized.len() as u64 * FINALIZED_BYTES
     }
 
-    /// Whether [`ATTEMPTS_MAX`] is reached.
+    /// Whether [`Limit::Attempts`] is reached.
     pub(crate) fn is_full(&self) -> bool {
-        self.prepared.len() + self.finalized.len() >= ATTEMPTS_MAX
+        Limit::Attempts.is_reached_by(self.prepared.len() + self.finalized.len())
     }
 
     pub(crate) fn prepared(&self, attempt: AttemptId) -> Option<&Prepared> {

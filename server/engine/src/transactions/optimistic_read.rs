@@ -28,12 +28,12 @@ use std::{
     sync::Arc,
 };
 
-use trandb_common::{limits::TRANSACTION_BYTES_MAX, predicate::Predicates};
+use trandb_common::predicate::Predicates;
 
 use super::range;
 use crate::{
-    Check, Extension, Layout, LogTime, Observation, Page, Query, RangeObservation, RangePart,
-    ShardId, TransactionOps, TransactionOutcome, ValidTransaction, Withheld,
+    Check, Extension, Layout, Limit, LogTime, Observation, Page, Query, RangeObservation,
+    RangePart, ShardId, TransactionOps, TransactionOutcome, ValidTransaction, Withheld,
 };
 
 /// A transaction without writes, split among its shards.
@@ -253,7 +253,7 @@ impl OptimisticRead {
             let rows = ranges.pages.iter().flat_map(|page| &page.rows);
             rows.map(|row| withheld.row_bytes(row)).sum()
         };
-        if bytes > TRANSACTION_BYTES_MAX as u64 {
+        if Limit::ReadBytes.is_exceeded_by(bytes) {
             return TransactionOutcome::TooMuchRead { bytes };
         }
         let reads = self.operations.reads.iter();

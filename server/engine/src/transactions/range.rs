@@ -134,11 +134,13 @@ pub(crate) struct PageShare {
 
 impl PageShare {
     /// The share of a range that is read whole.
-    pub(crate) const WHOLE: Self = Self {
-        keys: RANGE_KEYS_MAX,
-        groups: RANGE_KEYS_MAX,
-        bytes: u64::MAX,
-    };
+    pub(crate) fn whole() -> Self {
+        Self {
+            keys: Limit::RangeKeys.get(),
+            groups: usize::MAX,
+            bytes: u64::MAX,
+        }
+    }
 }
 
 /// The share of one of `shards` in a page of `limit` keys.
@@ -225,7 +227,7 @@ pub(crate) fn whole_ranges(predicates: &Predicates) -> impl Iterator<Item = Whol
 
 /// The index of a range that is read or deleted whole, and has more than [`RANGE_KEYS_MAX`] keys.
 pub(crate) fn oversized(predicates: &Predicates, sums: &[RangeSum]) -> Option<usize> {
-    let is_oversized = |sum: &RangeSum| sum.count > RANGE_KEYS_MAX as u64;
+    let is_oversized = |sum: &RangeSum| Limit::RangeKeys.is_exceeded_by(sum.count);
     let mut whole = whole_ranges(predicates).map(|range| range.index);
     whole.find(|index| sums.get(*index).is_some_and(is_oversized))
 }

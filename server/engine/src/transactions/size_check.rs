@@ -8,23 +8,21 @@
 
 use std::sync::Arc;
 
-use trandb_common::{
-    Key,
-    limits::{RANGE_KEYS_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX},
-    predicate::Predicates,
-};
+use trandb_common::{Key, limits::VALUE_BYTES_MAX, predicate::Predicates};
 
 use super::range::whole_ranges;
 use crate::{
-    Input, Layout, LogTime, Mutation, PartSize, Query, ShardId, TransactionOps, ValidTransaction,
+    Input, Layout, Limit, LogTime, Mutation, PartSize, Query, ShardId, TransactionOps,
+    ValidTransaction,
 };
 
 /// The multiple of a limit up to which the check refuses nothing.
 const MARGIN: usize = 2;
 
-/// The most keys of a range, and the most bytes, that pass the check.
-pub(crate) const KEYS_MAX: usize = MARGIN * RANGE_KEYS_MAX;
-const BYTES_MAX: usize = MARGIN * TRANSACTION_BYTES_MAX;
+/// The greatest amount that passes the check of a limit.
+pub(crate) fn tolerated(limit: Limit) -> usize {
+    MARGIN * limit.get()
+}
 
 /// The keys whose values are results.
 fn returned_keys(operations: &TransactionOps) -> impl Iterator<Item = &Key> {
@@ -51,7 +49,8 @@ impl SizeCheck {
         let has_ranges = body
             .predicates()
             .is_some_and(|all| whole_ranges(all).next().is_some());
-        let has_many_keys = returned_keys(body.operations()).count() > BYTES_MAX / VALUE_BYTES_MAX;
+        let has_many_keys = returned_keys(body.operations()).count()
+            > tolerated(Limit::ReadBytes) / VALUE_BYTES_MAX;
         if usize::from(layout.count().get()) <= MARGIN || !(has_ranges || has_many_keys) {
             return None;
         }
@@ -94,9 +93,10 @@ impl SizeCheck {
     /// Returns the input that ends the transaction, if some of its parts together have the size `sum`.
     pub fn refusal(&self, sum: &PartSize) -> Option<Input> {
         let mut ranges = whole_ranges(&self.predicates).zip(&sum.keys);
-        match ranges.find(|(_, keys)| **keys > KEYS_MAX as u64) {
+        match ranges.find(|(_, keys)| **keys > tolerated(Limit::RangeKeys) as u64) {
             Some((range, _)) => Some(Input::TooManyKeys(range.index)),
-            None => (sum.bytes > BYTES_MAX as u64).then_some(Input::TooMuchRead(sum.bytes)),
+            None => (sum.bytes > tolerated(Limit::ReadBytes) as u64)
+                .then_some(Input::TooMuchRead(sum.bytes)),
         }
     }
 }

@@ -193,7 +193,7 @@ fn lock_gives_way_to_an_older_writer() {
     first.step(&mut world, SHARD);
     world.now.0 += 1;
     let second = Round::new(1, "p", &world);
-    assert!(matches!(second.lock(&mut world, SHARD), Reply::Busy { .. }));
+    assert!(matches!(second.lock(&mut world, SHARD), Reply::Locked(_)));
     assert!(world.shards[0].is_unlocked());
 }
 

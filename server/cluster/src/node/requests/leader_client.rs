@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use futures_util::{FutureExt as _, future::Either};
 use tokio::time::{Instant, sleep_until};
 use trandb_common::limits::PEER_BODY_BYTES_MAX;
-use trandb_engine::ShardId;
+use trandb_engine::{Limit, ShardId};
 use trandb_trace::{Instrument as _, Stage};
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 use crate::{
     codec::decode,
     ids::Epoch,
-    limits::{FORWARD_WINDOW_FROM_BYTES, READ_ATTEMPT_TIMEOUT},
+    limits::READ_ATTEMPT_TIMEOUT,
     node::{
         lifecycle::Lifecycle,
         messages::{
@@ -169,7 +169,8 @@ impl LeaderClient {
         let epoch = self.groups.layout.epoch();
         let forward = self.forward(to, epoch, shard, operation, deadline);
         let bytes = operation.command_bytes();
-        let result = if bytes < FORWARD_WINDOW_FROM_BYTES {
+        // A batch of small commands needs no room in the window.
+        let result = if bytes < 2 * Limit::BatchBytes.get() {
             Either::Left(forward)
         } else {
             let in_window = self.windows.run((to.node, shard), bytes, deadline, forward);

@@ -1,10 +1,8 @@
 //! The first phase: collects the votes of the participants.
 
-use trandb_common::limits::TRANSACTION_BYTES_MAX;
-
 use super::{AbortReason, Coordinator, State, unmet};
 use crate::{
-    Effect, FailedPredicate, LogTime, NotCommittedReason, PartVersions, Refusal, Reply,
+    Effect, FailedPredicate, Limit, LogTime, NotCommittedReason, PartVersions, Refusal, Reply,
     ReplyExtension, ShardId,
 };
 
@@ -115,7 +113,7 @@ impl Coordinator {
             return Vec::new();
         }
         match abort_reason.take() {
-            None if self.results.read_bytes > TRANSACTION_BYTES_MAX as u64 => {
+            None if Limit::ReadBytes.is_exceeded_by(self.results.read_bytes) => {
                 self.give_up(AbortReason::TooMuchRead(self.results.read_bytes), now)
             }
             None => {

@@ -1,0 +1,64 @@
+//! The limits on what one transaction reads and deletes.
+
+use super::{Entry, Now, Store};
+use crate::api::{Key, Range, Read, Transaction, Write};
+
+/// The size that a row has beside its key and value, in bytes.
+const ROW_BYTES: usize = 64;
+
+/// No row is larger in a run that can reach the limit of bytes.
+const ROW_BYTES_MAX: usize = 2 * ROW_BYTES;
+
+fn row_bytes((key, entry): (&Key, &Entry)) -> usize {
+    ROW_BYTES + key.len() + entry.value.len()
+}
+
+/// The ranges that a transaction reads without a limit.
+fn whole_reads(transaction: &Transaction) -> impl Iterator<Item = Range> {
+    transaction.reads.iter().filter_map(|read| match read {
+        Read::Page(page) if page.limit.is_none() => Some(page.covered(None)),
+        _ => None,
+    })
+}
+
+/// The ranges whose keys are limited.
+fn whole_ranges(transaction: &Transaction) -> impl Iterator<Item = Range> {
+    let deleted = transaction.writes.iter().filter_map(|write| match write {
+        Write::DeleteRange(range) => Some(range.clone()),
+        _ => None,
+    });
+    whole_reads(transaction).chain(deleted)
+}
+
+impl Store {
+    /// Whether the transaction certainly exceeds a limit.
+    pub(super) fn is_too_large(&self, transaction: &Transaction, now: Now) -> bool {
+        let rows = |range| Vec::from_iter(self.range(&range).filter(|(_, it)| !it.may_be_due(now)));
+        let keys = || whole_ranges(transaction).map(|range| rows(range).len());
+        let bytes = || whole_reads(transaction).flat_map(rows).map(row_bytes);
+        let limits = self.limits;
+        (limits.range_keys).is_some_and(|most| keys().any(|count| count > most))
+            || (limits.read_bytes).is_some_and(|most| bytes().sum::<usize>() > most)
+    }
+
+    /// Whether the server may find the transaction too large, if it also sees `restless` keys of other moments. Each
+    /// shard may fill a page by itself, so a page counts with all keys of its range.
+    pub(crate) fn may_be_too_large(&self, transaction: &Transaction, restless: usize) -> bool {
+        let mut keys = whole_ranges(transaction).map(|range| self.range(&range).count() + restless);
+        let bytes_of = |read: &Read| match read {
+            Read::Key(_) => ROW_BYTES_MAX,
+            Read::Page(page) => {
+                self.range(&page.covered(None))
+                    .map(row_bytes)
+                    .sum::<usize>()
+                    + restless * ROW_BYTES_MAX
+            }
+        };
+        let is_update = |write: &&Write| matches!(write, Write::Update(..));
+        let results = transaction.writes.iter().filter(is_update).count() * ROW_BYTES_MAX;
+        let bytes = transaction.reads.iter().map(bytes_of).sum::<usize>() + results;
+        let limits = self.limits;
+        (limits.range_keys).is_some_and(|most| keys.any(|count| count > most))
+            || limits.read_bytes.is_some_and(|most| bytes > most)
+    }
+}
