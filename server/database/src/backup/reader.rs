@@ -34,6 +34,9 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(6);
 /// Pause between two attempts, in which writes go on.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// An attempt that has not got its locks pauses for its own length, and at least for this time.
+const GIVE_WAY_DELAY: Duration = Duration::from_millis(50);
+
 /// Time for one request to a shard. It outlasts an election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -75,6 +78,7 @@ impl<S: Shards> BackupReader<S> {
         let mut lock_timeout = FIRST_ROUND_TIMEOUT;
         let mut error = BackupError::LockTimeout;
         loop {
+            let began = Instant::now();
             // A round without one shard would only hold up the writers of the others.
             if shards.probe_all().await.is_ok() {
                 let reader = Self {
@@ -94,7 +98,11 @@ impl<S: Shards> BackupReader<S> {
             if Instant::now() >= deadline {
                 return Err(error);
             }
-            sleep(RETRY_DELAY).await;
+            sleep(match error {
+                BackupError::LockTimeout => began.elapsed().clamp(GIVE_WAY_DELAY, RETRY_DELAY),
+                _ => RETRY_DELAY,
+            })
+            .await;
         }
     }
 

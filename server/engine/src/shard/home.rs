@@ -386,12 +386,6 @@ impl Shard {
                 let mut failed = self.failed_checks(checks);
                 // The version of an exclusively locked key may be about to change (I3).
                 failed.retain(|check| self.locks.exclusive_holder(&check.key).is_none());
-                // The check of a due key stays in the list, so that the record has the same size in every release.
-                for check in &mut failed {
-                    let entry = self.entries.get(&check.key);
-                    let is_due = entry.is_some_and(|it| it.is_due(self.steady_time()));
-                    check.actual = check.actual.filter(|_| !is_due);
-                }
                 self.note_failure(transaction, &failed, &[]);
                 // Later attempts are aborted. An earlier commit may have been removed from the
                 // records.
