@@ -384,8 +384,12 @@ impl Shard {
                     self.steady_time(),
                 );
                 let mut failed = self.failed_checks(checks);
-                // The version of an exclusively locked key may be about to change (I3).
-                failed.retain(|check| self.locks.exclusive_holder(&check.key).is_none());
+                // The version of a key that is exclusively locked, or due, may be about to change (I3).
+                failed.retain(|FailedCheck { key, .. }| {
+                    let is_due =
+                        (self.entries.get(key)).is_some_and(|it| it.is_due(self.steady_time()));
+                    !is_due && self.locks.exclusive_holder(key).is_none()
+                });
                 self.note_failure(transaction, &failed, &[]);
                 // Later attempts are aborted. An earlier commit may have been removed from the
                 // records.

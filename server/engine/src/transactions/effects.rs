@@ -187,11 +187,7 @@ pub enum TransactionOutcome {
 impl From<Failure> for TransactionOutcome {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Conflict(mut failed, unmet) => {
-                // The home lists a check for the absence of a key that has just fallen due.
-                failed.retain(|check| check.expected != check.actual);
-                Self::Conflict { failed, unmet }
-            }
+            Failure::Conflict(failed, unmet) => Self::Conflict { failed, unmet },
             Failure::TooManyKeys(range) => Self::TooManyKeys { range },
             Failure::TooMuchRead(bytes) => Self::TooMuchRead { bytes },
             Failure::Inapplicable(write, error) => Self::Inapplicable { write, error },
