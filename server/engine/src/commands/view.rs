@@ -31,8 +31,8 @@ pub struct ViewCommand {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ViewStep {
     /// Locks the prefix, and starts the change log. Replies: [`Ack`](crate::Reply::Ack) if the keys stand still,
-    /// [`Busy`](crate::Reply::Busy), [`Refused`](crate::Reply::Refused), or [`Locked`](crate::Reply::Locked) if an
-    /// older writer waits. That writer may wait for this round at another shard, so the round must then give way.
+    /// [`Busy`](crate::Reply::Busy), [`Refused`](crate::Reply::Refused), or [`Locked`](crate::Reply::Locked) if the
+    /// round must give way to an older writer or to another round, which may wait for it at another shard.
     Lock {
         /// The prefix.
         prefix: String,

@@ -179,7 +179,12 @@ impl Shard {
                 state,
             },
         );
-        holder.map_or(Reply::Ack, |holder| Reply::Busy { holder })
+        match holder {
+            // Two rounds may each keep a key from expiring that the other waits for. The id decides which gives way.
+            Some(other) if other < view && self.views.contains_key(&other) => Reply::Locked(other),
+            Some(holder) => Reply::Busy { holder },
+            None => Reply::Ack,
+        }
     }
 
     /// Removes the keys of `range` that are due at the steady time `due_by`. Returns an attempt whose lock has

@@ -183,6 +183,28 @@ fn waiting_rounds_do_not_keep_each_other_from_a_due_key() {
 }
 
 #[test]
+fn of_two_rounds_that_keep_due_keys_one_gives_way() {
+    let mut world = World::new(2);
+    put(&mut world, "p1@0", 1, Some(seconds(1)));
+    put(&mut world, "p2@1", 1, Some(seconds(1)));
+    world.now = world.now.after(Duration::from_millis(999));
+    let (rounds, other) = (
+        [0, 1].map(|number| Round::new(number, "p", &world)),
+        ShardId(1),
+    );
+    assert_eq!(rounds[0].lock(&mut world, SHARD), Reply::Ack);
+    assert_eq!(rounds[1].lock(&mut world, other), Reply::Ack);
+    world.now.0 += 1;
+    let lock = ViewStep::LockWithAge {
+        prefix: "p".to_owned(),
+        since: world.now,
+    };
+    let first = rounds[0].send(&mut world, other, lock.clone());
+    let second = rounds[1].send(&mut world, SHARD, lock);
+    assert_matches!((first, second), (Reply::Locked(_), Reply::Busy { .. }));
+}
+
+#[test]
 fn lock_gives_way_to_an_older_writer() {
     let mut world = World::new(1);
     let mut first = Round::new(0, "p", &world);
