@@ -471,7 +471,8 @@ impl<'a, D: Backend> Driver<'a, D> {
         }
         // Deleting the range makes this transaction conflict with every write. So its event comes last, even in a
         // cluster. Where ranges are limited, the puts reach all keys.
-        let may_delete = has_ranges && self.environment.limits.range_keys.is_none();
+        let limits = self.environment.limits;
+        let may_delete = has_ranges && limits.range_keys.or(limits.read_bytes).is_none();
         let mut writes =
             Vec::from_iter(may_delete.then(|| Write::DeleteRange(Range::prefix(PREFIX))));
         writes.extend(Generator::watched_keys().map(|key| Write::Put(key, END.into(), None, None)));

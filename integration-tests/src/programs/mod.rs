@@ -151,8 +151,15 @@ pub fn with_limits_and_copies(mut scenario: Scenario) -> Scenario {
         limits.0.values_mut().for_each(|value| *value *= 50);
     }
     let mut rng = scenario.seed.rng("pressure");
-    if !has_copies && !has(Feature::LargeValues) && !has(Feature::ManyKeys) && rng.u8(..4) == 0 {
+    let is_small = !has_copies && !has(Feature::LargeValues) && !has(Feature::ManyKeys);
+    // A small memory refuses enough calls by itself.
+    if is_small && scenario.setup.memory_bytes_max >= SMALL_MEMORY.end && rng.u8(..4) == 0 {
         limits.add_pressure(&mut rng);
+        // Only a range reaches the limits of a transaction.
+        if let Some(program) = &mut scenario.program {
+            program.features.insert(Feature::Ranges);
+            program.keys = program.keys.max(8);
+        }
     }
     (scenario.limits, scenario.has_copies) = (limits, has_copies);
     scenario

@@ -41,8 +41,8 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         Limit::AppendedValueBytes => 20..=24,
         // So does each row.
         Limit::PageBytes => 150..=500,
-        // So do the values of all keys, and the smallest page.
-        Limit::ReadBytes => 320..=400,
+        // So do the values of ten keys, and the smallest page.
+        Limit::ReadBytes => 240..=300,
         Limit::Attempts => 10..=40,
         Limit::OutlinedValueBytes | Limit::OwnReadAheadBytes | Limit::SmallReplyBytes => 0..=5,
         // So do all failed checks of a transaction.

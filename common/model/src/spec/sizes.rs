@@ -45,18 +45,19 @@ impl Store {
     /// shard may fill a page by itself, so a page counts with all keys of its range.
     pub(crate) fn may_be_too_large(&self, transaction: &Transaction, restless: usize) -> bool {
         let mut keys = whole_ranges(transaction).map(|range| self.range(&range).count() + restless);
-        let bytes_of = |read: &Read| match read {
-            Read::Key(_) => ROW_BYTES_MAX,
-            Read::Page(page) => {
-                self.range(&page.covered(None))
-                    .map(row_bytes)
-                    .sum::<usize>()
-                    + restless * ROW_BYTES_MAX
-            }
+        let of_range = |range: &Range| {
+            self.range(range).map(row_bytes).sum::<usize>() + restless * ROW_BYTES_MAX
         };
-        let is_update = |write: &&Write| matches!(write, Write::Update(..));
-        let results = transaction.writes.iter().filter(is_update).count() * ROW_BYTES_MAX;
-        let bytes = transaction.reads.iter().map(bytes_of).sum::<usize>() + results;
+        let reads = transaction.reads.iter().map(|read| match read {
+            Read::Key(_) => ROW_BYTES_MAX,
+            Read::Page(page) => of_range(&page.covered(None)),
+        });
+        let writes = transaction.writes.iter().map(|write| match write {
+            Write::Update(..) => ROW_BYTES_MAX,
+            Write::DeleteRange(range) => of_range(range),
+            _ => 0,
+        });
+        let bytes: usize = reads.chain(writes).sum();
         let limits = self.limits;
         (limits.range_keys).is_some_and(|most| keys.any(|count| count > most))
             || limits.read_bytes.is_some_and(|most| bytes > most)

@@ -257,8 +257,8 @@ impl SnapshotFile {
         run_blocking(move || writer.finish().map(|()| lock)).await
     }
 
-    /// Like [`finish`](Self::finish), for a replica that cannot go on without the file. A failure ends the process, whose
-    /// restart finds the old state or the new one.
+    /// Like [`finish`](Self::finish), for a replica that cannot go on without the file. A failure ends the process,
+    /// whose restart finds the old state or the new one.
     pub(crate) async fn finish_or_fail_journal(self) -> io::Result<SnapshotLock> {
         let journal = Arc::clone(&self.name.journal);
         self.finish().await.map_err(|error| {
