@@ -142,12 +142,13 @@ impl WeakShards {
         reply
     }
 
-    /// Draws the fault of a command, and sends its late copy if it has one.
+    /// Draws the fault of a command, and sends its late copy if it has one, unless the command `is_refused` by then.
     fn draw_with_copy(
         &self,
         inner: &Arc<ServerShards>,
         shard: ShardId,
         command: &Command,
+        is_refused: Arc<AtomicBool>,
     ) -> Option<Fault> {
         let fault = self.draw_for_command(shard, command)?;
         if fault == Fault::LateRequest || (fault == Fault::Repeat && may_repeat(command)) {
@@ -155,7 +156,9 @@ impl WeakShards {
             task::spawn(async move {
                 sleep(delay).await;
                 let deadline = Instant::now() + LOCK_WAIT_MAX;
-                drop(inner.execute(shard, &command, deadline).await);
+                if !is_refused.load(Ordering::Relaxed) {
+                    drop(inner.execute(shard, &command, deadline).await);
+                }
             });
         }
         Some(fault)
@@ -194,9 +197,14 @@ impl Hook<ServerShards> for WeakShards {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        let fault = self.draw_with_copy(inner, shard, command);
+        let is_refused = Arc::new(AtomicBool::new(false));
+        let fault = self.draw_with_copy(inner, shard, command, Arc::clone(&is_refused));
         let execute = || inner.execute(shard, command, deadline);
-        self.disturb(fault, ShardError::Unknown, execute).await
+        let reply = self.disturb(fault, ShardError::Unknown, execute).await;
+        // Every other error promises that the command is never carried out.
+        let is_final = |error: &ShardError| *error != ShardError::Unknown;
+        is_refused.store(reply.as_ref().is_err_and(is_final), Ordering::Relaxed);
+        reply
     }
 
     async fn execute_gated(
