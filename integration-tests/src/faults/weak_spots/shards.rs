@@ -15,7 +15,10 @@ use std::{
 };
 
 use fastrand::Rng;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{
     Shards,
@@ -142,21 +145,23 @@ impl WeakShards {
         reply
     }
 
-    /// Draws the fault of a command, and sends its late copy if it has one, unless the command `is_refused` by then.
+    /// Draws the fault of a command, and sends its late copy if it has one.
+    ///
+    /// The copy waits for the end of the call, and is dropped if the command was `refused`.
     fn draw_with_copy(
         &self,
         inner: &Arc<ServerShards>,
         shard: ShardId,
         command: &Command,
-        is_refused: Arc<AtomicBool>,
+        refused: oneshot::Receiver<()>,
     ) -> Option<Fault> {
         let fault = self.draw_for_command(shard, command)?;
         if fault == Fault::LateRequest || (fault == Fault::Repeat && may_repeat(command)) {
             let (inner, command, delay) = (Arc::clone(inner), command.clone(), self.0.delay());
             task::spawn(async move {
                 sleep(delay).await;
-                let deadline = Instant::now() + LOCK_WAIT_MAX;
-                if !is_refused.load(Ordering::Relaxed) {
+                if refused.await.is_err() {
+                    let deadline = Instant::now() + LOCK_WAIT_MAX;
                     drop(inner.execute(shard, &command, deadline).await);
                 }
             });
@@ -197,13 +202,14 @@ impl Hook<ServerShards> for WeakShards {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, ShardError> {
-        let is_refused = Arc::new(AtomicBool::new(false));
-        let fault = self.draw_with_copy(inner, shard, command, Arc::clone(&is_refused));
+        let (refusal, refused) = oneshot::channel();
+        let fault = self.draw_with_copy(inner, shard, command, refused);
         let execute = || inner.execute(shard, command, deadline);
         let reply = self.disturb(fault, ShardError::Unknown, execute).await;
         // Every other error promises that the command is never carried out.
-        let is_final = |error: &ShardError| *error != ShardError::Unknown;
-        is_refused.store(reply.as_ref().is_err_and(is_final), Ordering::Relaxed);
+        if matches!(&reply, Err(error) if *error != ShardError::Unknown) {
+            let _ = refusal.send(());
+        }
         reply
     }
 
