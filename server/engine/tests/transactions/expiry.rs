@@ -1,6 +1,6 @@
-//! The expiry of an attempt: until then the home decides, afterwards it refuses.
+//! Expiry at the home. Until an attempt expires the home decides, and afterwards it refuses.
 
-use std::{assert_matches, num::NonZeroU16};
+use std::{assert_matches, num::NonZeroU16, time::Duration};
 
 use trandb_common::TransactionId;
 use trandb_engine::{
@@ -10,7 +10,8 @@ use trandb_engine::{
 
 use super::{
     cases::body,
-    world::{EPOCH, transaction},
+    ranges::put,
+    world::{EPOCH, World, drivers::seconds, transaction},
 };
 
 const EXPIRES: LogTime = LogTime(5_000);
@@ -130,4 +131,30 @@ fn recorded_commit_is_always_reported() {
             "{decided:?}"
         );
     }
+}
+
+/// A due key has expired for every reader, although the shard still holds it.
+#[test]
+fn abort_lists_no_check_of_a_due_key() {
+    let mut world = World::new(1);
+    put(&mut world, "due@0", 1, Some(seconds(1)));
+    put(&mut world, "alive@0", 1, Some(seconds(2)));
+    let now = world.now.after(Duration::from_secs(1));
+    let checks = body("due@0?9 alive@0?9", world.count);
+    let checks = &checks.operations().checks;
+    let abort = Command::Resolve(Resolve {
+        transaction: TransactionId(100),
+        digest: None,
+        scope: ResolveScope::Transaction {
+            retain_outcome: true,
+            expires: now,
+            checks: checks.clone(),
+        },
+        now,
+    });
+    let Reply::Decided(decided) = world.shards[0].apply(&abort) else {
+        panic!("the abort is in time");
+    };
+    assert_matches!(&*decided, HomeDecision::Aborted { failed }
+        if failed.iter().map(|it| &it.key).eq([&checks[1].key]));
 }
