@@ -16,9 +16,13 @@ use trandb_engine::{
     ValidTransaction, ViewCommand, ViewError, ViewRead, ViewReply, ViewStep,
 };
 
+use super::write_once::write_once;
+
 const RUN: AttemptId = AttemptId(7);
 const NOW: LogTime = LogTime(1_000);
 const FREEZE_END: LogTime = LogTime(2_000);
+/// The size of the outcome of one put.
+const OUTCOME_BYTES: u64 = 120;
 const MOVED: Reply = Reply::Refused(Refusal::Moved);
 
 /// The layouts of one shard, and of two.
@@ -169,9 +173,16 @@ impl Pair {
 fn random_write(rng: &mut Rng, large_bytes: usize) -> Command {
     let key = key(rng.usize(..4_000));
     let ttl = Ttl::try_from(rng.u64(10..20)).ok();
-    write(match rng.u8(..8) {
+    write(match rng.u8(..9) {
         0..3 => Mutation::Delete { key },
         3 => Mutation::SetTtl { key, ttl },
+        8 => {
+            let mut command = write_once(rng.u128(..), put(&key, "once"), NOW);
+            if let Command::WriteOnce(_, identity) = &mut command {
+                identity.home = layouts()[0].slot(&key);
+            }
+            return command;
+        }
         4 => Mutation::put(
             key,
             Value::try_from("x".repeat(large_bytes)).expect("legal"),
@@ -222,9 +233,12 @@ fn child_has_every_change_of_the_copy() {
         let (mut pair, rng) = (Pair::new(), &mut Rng::with_seed(seed));
         // With the larger values, pages end by their size.
         let large_bytes = if seed % 4 == 0 { 10_000 } else { 2_000 };
+        let mut with_ids = Vec::new();
         let mut write_some = |pair: &mut Pair, count| {
             for _ in 0..count {
-                let _ = pair.0[0].apply(&random_write(rng, large_bytes));
+                let command = random_write(rng, large_bytes);
+                let _ = pair.0[0].apply(&command);
+                with_ids.extend(matches!(command, Command::WriteOnce(..)).then_some(command));
             }
         };
         write_some(&mut pair, 8_000);
@@ -259,7 +273,15 @@ fn child_has_every_change_of_the_copy() {
             );
         }
         assert_shows(&pair, &whole);
-        assert_eq!(pair.0[0].bytes() + pair.0[1].bytes(), whole.bytes());
+        // The parent keeps its copy of an outcome that has moved.
+        let mut bytes = whole.bytes();
+        for repeat in &with_ids {
+            let home = layouts()[1].route(repeat.key().expect("a key"));
+            let reply = pair.0[usize::from(home.0)].apply(repeat);
+            assert_eq!(reply, Reply::Refused(Refusal::IdReused));
+            bytes += u64::from(home.0) * OUTCOME_BYTES;
+        }
+        assert_eq!(pair.0[0].bytes() + pair.0[1].bytes(), bytes);
         let Reply::Written(next) = pair.0[1].apply(&write(put(&key_of(1), "new"))) else {
             panic!("the child takes no write");
         };
