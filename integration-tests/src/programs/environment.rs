@@ -47,6 +47,8 @@ pub(super) fn of(
         has_faults: !is_calm,
         calm: calm.clone().unwrap_or_default().into(),
         has_restarts: scenario.restarts.is_some() || is_cluster,
+        has_resharding: plan.is_some_and(ClusterPlan::has_resharding)
+            || has_operation(|it| matches!(it, Operation::Reshard(..))),
         has_short_pages: limits
             .get(Limit::PageBytes)
             .or(limits.get(Limit::PageSlackKeys))

@@ -32,6 +32,8 @@ pub struct Environment {
     pub calm: Range<Duration>,
     /// Whether a process may restart, and so lose what it has in memory only.
     pub has_restarts: bool,
+    /// Whether the shards may split.
+    pub has_resharding: bool,
     /// Whether a page with values may end before its limit.
     pub has_short_pages: bool,
     /// Whether the budgets are so small that they may fill.

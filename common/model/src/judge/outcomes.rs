@@ -53,7 +53,7 @@ pub(super) fn attempts(history: &History) -> Result<Vec<Attempt<'_>>, String> {
             })
         };
         check_agreement(&records, history.environment.has_faults).map_err(describe)?;
-        check_repeats(&records).map_err(describe)?;
+        check_repeats(&records, history.environment.has_resharding).map_err(describe)?;
         attempts.extend(attempt(&records));
     }
     Ok(attempts)
@@ -146,7 +146,7 @@ fn check_agreement(records: &[&Record], has_faults: bool) -> Result<(), &'static
 }
 
 /// Checks that each repeat is answered from the outcome: with the first error, and before any admission.
-fn check_repeats(records: &[&Record]) -> Result<(), &'static str> {
+fn check_repeats(records: &[&Record], has_resharding: bool) -> Result<(), &'static str> {
     let is_copy = |record: &&Record| record.request.call.transaction().is_some();
     let copies = || records.iter().copied().filter(is_copy);
     let Some(first) = copies().find(|record| verdict(record).is_some()) else {
@@ -161,7 +161,8 @@ fn check_repeats(records: &[&Record]) -> Result<(), &'static str> {
             continue;
         };
         let lacks_room = problem.status == 507 || problem.reason == "outcomes_full";
-        if lacks_room && first.completed < repeat.invoked {
+        // A repeat that meets a split may ask the former home, which no longer has the outcome.
+        if lacks_room && first.completed < repeat.invoked && !has_resharding {
             return Err("a repeat is refused for lack of room");
         }
         let is_the_same = repeat.reply == first.reply || (has_changing_version && is_412(repeat));
