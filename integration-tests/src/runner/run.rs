@@ -10,7 +10,7 @@ use tokio::{
 use trandb_client::{Client, RetryPolicy, Value};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
 use trandb_database::{Shards as _, shards::ShardQueries as _};
-use trandb_engine::{Command, Condition, LogTime, Shard, ShardId};
+use trandb_engine::{Command, Condition, Limit, LogTime, Shard, ShardId};
 use trandb_server::App;
 
 use super::{
@@ -139,9 +139,11 @@ impl<'a> ServiceUnderTest<'a> {
         };
         let took = self.server.elapsed();
         let database = self.server.database(IN_DOUBT_TIME);
-        // The first pass may have found a shard busy.
-        database.run_resolver_once().await;
-        database.run_resolver_once().await;
+        // A pass takes one batch from each shard, and the first one may find a shard busy.
+        let batches = self.unresolved_transactions().await.len() / Limit::ResolveBatch.get();
+        for _ in 0..2 + batches {
+            database.run_resolver_once().await;
+        }
         let app = App::new(database, http_settings(&setup));
         let backend = InProcessBackend::new(app);
         let network = Network::new(backend, recorder.clone(), tally.clone(), trace.clone());
