@@ -318,8 +318,9 @@ impl Simulation<'_> {
                     let stage = map
                         .placed_shards()
                         .find_map(|shard| node.replica(shard, |_, it| unfinished_split(it))?);
-                    (stage.is_some() || map.next_child().is_some())
-                        .then(|| format!("host {host}: {stage:?}"))
+                    let child = map.next_child();
+                    (stage.is_some() || child.is_some())
+                        .then(|| format!("host {host}: {stage:?}, next child {child:?}"))
                 })
             },
         )
