@@ -13,7 +13,11 @@ use std::{
 
 use futures_util::future::try_join;
 use tokio::sync::{mpsc, watch};
-use trandb_cluster::{ids::Epoch, node::Node};
+use trandb_cluster::{
+    cluster_map::ClusterMap,
+    ids::{Epoch, NodeId},
+    node::Node,
+};
 use trandb_database::memory::MemoryBudget;
 use trandb_engine::{LogTime, MemoryUse, Shard, ShardId};
 use trandb_simulation::{
@@ -312,6 +316,9 @@ impl Simulation<'_> {
             self.now() + CONVERGENCE_TIMEOUT,
             "the resharding did not end",
             |run| {
+                if run.has_lost_child() {
+                    return None;
+                }
                 let cluster = run.cluster.lock();
                 cluster.nodes().find_map(|(host, node)| {
                     let map = node.map()?;
@@ -326,8 +333,29 @@ impl Simulation<'_> {
         )
     }
 
+    /// Whether the next child was founded while members were absent, and has then lost its majority for good. A stop that
+    /// began earlier can cause that. Only a recovery ends such a resharding, and only deployments have an operator.
+    fn has_lost_child(&self) -> bool {
+        let cluster = self.cluster.lock();
+        let is_running = |id: &&NodeId| {
+            let mut statuses = cluster.nodes().filter_map(|(_, node)| node.status());
+            statuses.any(|status| status.me.node == **id)
+        };
+        let lacks_founders = |map: ClusterMap| {
+            map.next_child().is_some_and(|(_, founders)| {
+                2 * founders.keys().filter(is_running).count() <= founders.len()
+            })
+        };
+        self.context.plan.deployment.is_none()
+            && (cluster.nodes())
+                .any(|(_, node)| child_lacks_voters(node) && node.map().is_some_and(lacks_founders))
+    }
+
     /// Waits until all nodes are ready and equal, and every transaction is resolved.
     fn wait_for_convergence(&mut self, message: &str) -> Result<(), String> {
+        if self.has_lost_child() {
+            return Ok(());
+        }
         self.run_until(self.now() + CONVERGENCE_TIMEOUT, message, |run| {
             let members = run.expected_members();
             let cluster = run.cluster.lock();
