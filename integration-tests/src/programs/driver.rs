@@ -56,8 +56,8 @@ const TRIES_MAX: usize = 3;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Each refused try leaves records for some seconds. With shorter pauses they alone would fill a tiny memory.
-const FULL_MEMORY_PAUSE: Duration = Duration::from_secs(2);
+/// Each refused attempt takes room for some seconds, so quick repeats would keep a small budget full.
+const NO_ROOM_PAUSE: Duration = Duration::from_secs(2);
 
 /// The longest time to live of a session in a program, in seconds.
 const SESSION_TTL_MAX: u64 = 4;
@@ -351,7 +351,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         let request = lock(&self.generator).as_admin(call);
         loop {
             match self.send(&request).await {
-                reply if reply.is_undecided() => sleep(RETRY_PAUSE).await,
+                reply if reply.is_undecided() => sleep(pause_after(&reply)).await,
                 reply => return reply,
             }
         }
@@ -488,13 +488,7 @@ impl<'a, D: Backend> Driver<'a, D> {
             if reply.reason() == Some(CLAIMED) {
                 self.end_claims().await;
             }
-            let is_full = matches!(&reply, Reply::Failed(problem) if problem.status == 507);
-            sleep(if is_full {
-                FULL_MEMORY_PAUSE
-            } else {
-                RETRY_PAUSE
-            })
-            .await;
+            sleep(pause_after(&reply)).await;
         }
         if is_unknown {
             sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
@@ -558,6 +552,14 @@ impl<'a, D: Backend> Driver<'a, D> {
                 .await,
             Reply::Deleted(_, 1.., _)
         ) {}
+    }
+}
+
+/// The pause before a refused call is repeated.
+fn pause_after(reply: &Reply) -> Duration {
+    match reply {
+        Reply::Failed(it) if it.status == 507 || it.reason == "outcomes_full" => NO_ROOM_PAUSE,
+        _ => RETRY_PAUSE,
     }
 }
 
