@@ -216,11 +216,18 @@ impl Simulation<'_> {
                         reports(it, |kind| matches!(kind, ProblemKind::OtherCluster(_)))
                     })
                 };
-                // A side may never have learned the address of a node that has moved.
-                let is_in_place = |host: &usize| cluster.machines[host].moves == 0;
+                // A side may never have learned the address of a node that has moved, or has joined late.
+                let has_address = |side: &[usize], host: usize| {
+                    let mut maps = side.iter().filter_map(|it| cluster.any_node(*it)?.map());
+                    let is_seed = host <= run.context.plan.initial_hosts;
+                    cluster.machines[&host].moves == 0
+                        && (is_seed || maps.any(|map| map.members().contains_key(&host_name(host))))
+                };
                 let unaware = [(ours, theirs), (theirs, ours)]
                     .into_iter()
-                    .find(|(side, other)| other.iter().any(is_in_place) && !side.iter().any(knows));
+                    .find(|(side, other)| {
+                        other.iter().any(|host| has_address(side, *host)) && !side.iter().any(knows)
+                    });
                 unaware.map(|(hosts, _)| format!("hosts {hosts:?}"))
             },
         )?;
