@@ -216,18 +216,13 @@ impl Simulation<'_> {
                         reports(it, |kind| matches!(kind, ProblemKind::OtherCluster(_)))
                     })
                 };
-                // A side may never have learned the address of a node that has moved, or has joined late.
-                let has_address = |side: &[usize], host: usize| {
-                    let mut maps = side.iter().filter_map(|it| cluster.any_node(*it)?.map());
-                    let is_seed = host <= run.context.plan.initial_hosts;
-                    cluster.machines[&host].moves == 0
-                        && (is_seed || maps.any(|map| map.members().contains_key(&host_name(host))))
+                // A side calls no old node, so it finds the other side only at its seeds.
+                let is_seed = |host: &usize| {
+                    *host <= run.context.plan.initial_hosts && cluster.machines[host].moves == 0
                 };
                 let unaware = [(ours, theirs), (theirs, ours)]
                     .into_iter()
-                    .find(|(side, other)| {
-                        other.iter().any(|host| has_address(side, *host)) && !side.iter().any(knows)
-                    });
+                    .find(|(side, other)| other.iter().any(is_seed) && !side.iter().any(knows));
                 unaware.map(|(hosts, _)| format!("hosts {hosts:?}"))
             },
         )?;
