@@ -44,6 +44,9 @@ use super::{
 };
 use crate::{counts::Tally, trace::Trace};
 
+/// The time after which the random faults end. Under slow reads, a watch with small pages needs hours to catch up.
+const FAULTY_FOR: Duration = Duration::from_mins(30);
+
 /// Probabilities of faults at the shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardFaults {
@@ -270,7 +273,9 @@ impl FaultInjector {
     fn occurs(&self, percent: u8) -> bool {
         // Without faults no random number is drawn and no lock taken.
         let drawn = || self.rng().u8(..100) < percent;
-        percent > 0 && !self.disabled.load(Ordering::Relaxed) && drawn()
+        let has_ended =
+            || self.disabled.load(Ordering::Relaxed) || self.started.elapsed() > FAULTY_FOR;
+        percent > 0 && !has_ended() && drawn()
     }
 
     fn is_down(&self, shard: ShardId) -> bool {
