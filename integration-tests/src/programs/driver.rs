@@ -137,13 +137,14 @@ impl<'a, D: Backend> Driver<'a, D> {
         sleep(Duration::from_millis(Transaction::TIMEOUT_MS)).await;
         if self.program.has(Feature::Claims) {
             self.end_claims().await;
-            // Only a write finds a claim that a node with an old protocol has not listed.
-            self.insist_despite_claims(Call::Commit(Transaction {
-                writes: Generator::watched_keys().map(Write::Delete).collect(),
-                ..Transaction::default()
-            }))
-            .await;
         }
+        // Only a write finds a due key, whose expiry the next program would see. The same holds for a claim that a node
+        // with an old protocol has not listed.
+        self.insist_despite_claims(Call::Commit(Transaction {
+            writes: Generator::watched_keys().map(Write::Delete).collect(),
+            ..Transaction::default()
+        }))
+        .await;
         self.delete_all_keys().await;
     }
 
