@@ -21,6 +21,10 @@ use crate::{
 /// unknown outcomes can take over 100,000.
 const STATES_MAX: usize = 1_000_000;
 
+/// A *guess* is a step with an unknown outcome that happens without an event. Guesses multiply the states, and few
+/// histories need one. Before each guess, the search therefore tries other orders of about this many earlier steps.
+const GUESS_PENALTY: i64 = 20;
+
 /// A moment after every run.
 const NEVER: Moment = Moment {
     time: Duration::from_hours(24),
@@ -45,8 +49,10 @@ pub(super) fn find_order(steps: &[Step<'_>], history: &History) -> Result<(), St
         pending: Vec::new(),
     };
     search.settle(&mut first);
-    let (mut stack, mut tried, mut furthest) = (vec![first.clone()], HashSet::new(), first);
-    while let Some(mut state) = stack.pop() {
+    // The state with the highest score comes next. Among equal scores, the newest state does.
+    let mut queue = BTreeMap::from([((0, 0), first.clone())]);
+    let (mut tried, mut furthest, mut queued) = (HashSet::new(), first, 0_u64);
+    while let Some(((score, _), mut state)) = queue.pop_last() {
         search.settle(&mut state);
         if search.horizon(&state) == NEVER {
             return Ok(());
@@ -62,7 +68,10 @@ pub(super) fn find_order(steps: &[Step<'_>], history: &History) -> Result<(), St
                 search.explain(&furthest)
             ));
         }
-        stack.extend(search.successors(&state).into_iter().rev());
+        for (gain, next) in search.successors(&state).into_iter().rev() {
+            queued += 1;
+            queue.insert((score + gain, queued), next);
+        }
         if search.progress(&state) >= search.progress(&furthest) {
             furthest = state;
         }
@@ -226,8 +235,8 @@ impl Search<'_> {
         is_legal.then_some(store)
     }
 
-    /// The states after one more step or event, the likeliest first.
-    fn successors(&self, state: &State) -> Vec<State> {
+    /// The states after one more step or event, the likeliest first. Each comes with the change of its score.
+    fn successors(&self, state: &State) -> Vec<(i64, State)> {
         let after = |store, step: Option<usize>, event: Option<usize>| {
             let mut has_happened = state.has_happened.clone();
             if let Some(event) = event {
@@ -239,12 +248,15 @@ impl Search<'_> {
                 .copied()
                 .filter(|other| Some(*other) != step)
                 .collect();
-            State {
+            let next = State {
                 store,
                 has_happened,
                 begun: state.begun,
                 pending,
-            }
+            };
+            let is_unknown = |step: usize| self.steps[step].completed.is_none();
+            let is_guess = event.is_none() && step.is_some_and(is_unknown);
+            (if is_guess { -GUESS_PENALTY } else { 1 }, next)
         };
         let writers = || {
             let pending = state

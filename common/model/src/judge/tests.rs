@@ -1,6 +1,7 @@
 //! Each anomaly in a small history, beside a legal history that differs from it in one detail.
 
 mod refusals;
+mod search;
 
 use std::time::Duration;
 
