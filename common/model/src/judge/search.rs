@@ -2,10 +2,11 @@
 //!
 //! This is the search for linearizability of Wing and Gong, with Lowe's memory of the states that were tried. The
 //! events keep it small: a step can change a key only as the next event of that key says. An observation happens as
-//! soon as it holds, since it cannot be in the way of another step.
+//! soon as it holds, since it cannot be in the way of another step. A write that would change nothing stays pending
+//! until its response, since it may still cause an event.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     fmt::Write as _,
     hash::{DefaultHasher, Hash as _, Hasher as _},
     time::Duration,
@@ -47,6 +48,7 @@ pub(super) fn find_order(steps: &[Step<'_>], history: &History) -> Result<(), St
         has_happened: vec![false; history.events.len()],
         begun: 0,
         pending: Vec::new(),
+        excused: BTreeSet::new(),
     };
     search.settle(&mut first);
     // The state with the highest score comes next. Among equal scores, the newest state does.
@@ -106,6 +108,8 @@ struct State {
     begun: usize,
     /// The indexes of the steps that have begun, and have not happened yet.
     pending: Vec<usize>,
+    /// The pending steps that could have happened without a change. They need not happen any more.
+    excused: BTreeSet<usize>,
 }
 
 struct Search<'a> {
@@ -237,27 +241,6 @@ impl Search<'_> {
 
     /// The states after one more step or event, the likeliest first. Each comes with the change of its score.
     fn successors(&self, state: &State) -> Vec<(i64, State)> {
-        let after = |store, step: Option<usize>, event: Option<usize>| {
-            let mut has_happened = state.has_happened.clone();
-            if let Some(event) = event {
-                has_happened[event] = true;
-            }
-            let pending = state
-                .pending
-                .iter()
-                .copied()
-                .filter(|other| Some(*other) != step)
-                .collect();
-            let next = State {
-                store,
-                has_happened,
-                begun: state.begun,
-                pending,
-            };
-            let is_unknown = |step: usize| self.steps[step].completed.is_none();
-            let is_guess = event.is_none() && step.is_some_and(is_unknown);
-            (if is_guess { -GUESS_PENALTY } else { 1 }, next)
-        };
         let writers = || {
             let pending = state
                 .pending
@@ -265,35 +248,54 @@ impl Search<'_> {
                 .map(|index| (*index, &self.steps[*index]));
             pending.filter(|(_, step)| !matches!(step.action, Action::Observe(_)))
         };
-        let (mut successors, mut unlikely) = (Vec::new(), Vec::new());
+        let (mut likely, mut unlikely) = (Vec::new(), Vec::new());
+        let mut excused = state.excused.clone();
         for (index, step) in writers() {
             match (self.take(step, None, state), step.completed) {
-                (Ok(store), Some(_)) => successors.push(after(store, Some(index), None)),
+                (Ok(store), Some(_)) if store == state.store => _ = excused.insert(index),
+                (Ok(store), Some(_)) => likely.push((store, Some(index), None)),
                 (Ok(store), None) if store != state.store => {
-                    unlikely.push(after(store, Some(index), None));
+                    unlikely.push((store, Some(index), None));
                 }
                 _ => {}
             }
         }
         for (number, event) in self.next_events(state) {
             for (index, step) in writers().filter(|(_, step)| step.action.may_cause(event)) {
-                let stores = if step.completed.is_some() {
-                    &mut successors
+                let moves = if step.completed.is_some() {
+                    &mut likely
                 } else {
                     &mut unlikely
                 };
-                stores.extend(
-                    self.take(step, Some(event), state)
-                        .map(|store| after(store, Some(index), Some(number))),
-                );
+                let store = self.take(step, Some(event), state);
+                moves.extend(store.map(|store| (store, Some(index), Some(number))));
             }
-            successors.extend(
-                self.without_call(event, state)
-                    .map(|store| after(store, None, Some(number))),
-            );
+            let store = self.without_call(event, state);
+            likely.extend(store.map(|store| (store, None, Some(number))));
         }
-        successors.extend(unlikely);
-        successors
+        let horizon = Some(self.horizon(state));
+        let ending = excused
+            .iter()
+            .find(|step| self.steps[**step].completed == horizon);
+        likely.extend(ending.map(|step| (state.store.clone(), Some(*step), None)));
+        let after = |(store, step, event): (_, Option<usize>, Option<usize>)| {
+            let mut has_happened = state.has_happened.clone();
+            if let Some(event) = event {
+                has_happened[event] = true;
+            }
+            let stays = |other: &usize| Some(*other) != step;
+            let next = State {
+                store,
+                has_happened,
+                begun: state.begun,
+                pending: state.pending.iter().copied().filter(stays).collect(),
+                excused: excused.iter().copied().filter(stays).collect(),
+            };
+            let is_unknown = |step: usize| self.steps[step].completed.is_none();
+            let is_guess = event.is_none() && step.is_some_and(is_unknown);
+            (if is_guess { -GUESS_PENALTY } else { 1 }, next)
+        };
+        likely.into_iter().chain(unlikely).map(after).collect()
     }
 
     /// Says why a state cannot go on: the reason of the step or event at its horizon, and then all that is pending.
