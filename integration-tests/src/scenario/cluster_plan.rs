@@ -52,6 +52,9 @@ const CLOCK_OFFSET_MS_MAX: u64 = 6 * 3_600_000;
 /// unlocked. The manual promises about 0.3 s.
 const CRASH_OVER_MS: u64 = 1_000;
 
+/// The time in which a new node joins. It is not ready before, and refuses requests.
+const JOIN_OVER_MS: u64 = 1_000;
+
 /// The time in which a cluster gets over any other fault. The manual promises 4 s for the locks of a lost coordinator,
 /// and a failpoint may delay that loss by 3 s.
 const FAULT_OVER_MS: u64 = 10_000;
@@ -184,7 +187,10 @@ impl ClusterPlan {
             }
             _ => ms(self.faults_end_ms + FAULT_OVER_MS)..Duration::MAX,
         };
-        self.deployment.is_none().then_some(calm)
+        let has_newcomers = self.initial_hosts < self.hosts;
+        let joined = has_newcomers.then(|| ms(self.join_ms + JOIN_OVER_MS));
+        let start = calm.start.max(joined.unwrap_or_default());
+        self.deployment.is_none().then_some(start..calm.end)
     }
 
     /// Whether a fault doubles the shards.
