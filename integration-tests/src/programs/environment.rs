@@ -37,6 +37,8 @@ pub(super) fn of(
         && !may_overload(limits);
     let has_small_budgets =
         scenario.setup != Setup::unlimited(scenario.setup.shards, scenario.setup.epoch);
+    let has_resharding = plan.is_some_and(ClusterPlan::has_resharding)
+        || has_operation(|it| matches!(it, Operation::Reshard(..)));
     let has_large_results = program.has(Feature::LargeValues) || program.has(Feature::ManyKeys);
     // A node that is short of memory refuses to take entries into its logs.
     let calm = calm(scenario, clock).filter(|_| !(is_cluster && has_small_budgets));
@@ -47,12 +49,11 @@ pub(super) fn of(
         has_faults: !is_calm,
         calm: calm.clone().unwrap_or_default().into(),
         has_restarts: scenario.restarts.is_some() || is_cluster,
-        has_resharding: plan.is_some_and(ClusterPlan::has_resharding)
-            || has_operation(|it| matches!(it, Operation::Reshard(..))),
-        has_short_pages: limits
-            .get(Limit::PageBytes)
-            .or(limits.get(Limit::PageSlackKeys))
-            .is_some(),
+        has_resharding,
+        // A snapshot that is older than a split has fewer shards, which may hold more than their shares of a page.
+        has_short_pages: limits.get(Limit::PageBytes).is_some()
+            || limits.get(Limit::PageSlackKeys).is_some()
+            || (has_resharding && program.has(Feature::ManyKeys)),
         has_small_budgets,
         has_few_snapshots: limits.get(Limit::Snapshots).is_some(),
         has_large_results,

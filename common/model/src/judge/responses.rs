@@ -322,10 +322,8 @@ fn check_page(
         }
         None => rows.len() <= limit,
     };
-    ensure(
-        is_sorted && ends_well,
-        "a page has the wrong length or order",
-    )?;
+    ensure(is_sorted, "a page has the wrong order")?;
+    ensure(ends_well, "a page has the wrong length")?;
     let covered = page.covered(found.next.as_ref());
     ensure(
         rows.iter().all(|row| page.covered(None).includes(&row.key)),
