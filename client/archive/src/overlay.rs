@@ -61,6 +61,10 @@ impl Overlay {
         self.bytes
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.changes.keys()
+    }
+
     pub(crate) fn into_changes(self) -> BTreeMap<Key, Change> {
         self.changes
     }

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use trandb_client::{Client, Key, KeyInfo, Mutation, Ttl};
 use trandb_common::limits::LIST_LIMIT_MAX;
 
-use super::{state::MirrorState, target::Target};
-use crate::error::Error;
+use super::{corrections::Corrections, state::MirrorState, target::Target};
+use crate::{error::Error, source::Beginning};
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
 const POSTPONEMENT: Duration = YEAR.saturating_mul(50);
@@ -44,10 +44,10 @@ impl MirrorState {
     }
 }
 
-/// One pass over the keys of the target, which gives each the time to live that it has in the source.
+/// One pass over the keys of the target, which finds the [`Corrections`] of their times to live.
 ///
-/// The two differ after an outage of a cluster, in which its keys do not age, and after a slow commit. The pass also
-/// holds the keys that were postponed.
+/// Source and target differ after an outage of a cluster, in which its keys do not age, and after a slow commit. The
+/// pass also holds the keys that were postponed.
 pub(super) struct Sweep {
     pub(super) began: Instant,
     after: Option<Key>,
@@ -61,11 +61,12 @@ impl Sweep {
         }
     }
 
-    /// Corrects one page of keys. Returns the rest of the pass, if there is one.
+    /// Compares one page of keys. Returns the rest of the pass, if there is one.
     pub(super) async fn advance(
         self,
         source: &Client,
         target: &mut Target<'_>,
+        corrections: &mut Corrections,
     ) -> Result<Option<Self>, Error> {
         let mut state = target.state.clone().unwrap_or_default();
         let page_of = |client: &Client| {
@@ -89,15 +90,19 @@ impl Sweep {
             next = next.into_iter().chain(page.next).min();
             expiring.retain(|(key, _)| next.as_ref().is_none_or(|last| key <= last));
         }
-        let correct = |(key, shown): (Key, Ttl)| {
+        let (mut drifted, mut writes) = (BTreeMap::new(), Vec::new());
+        for (key, shown) in expiring {
             let own = state.true_ttl(&key, shown);
-            let ttl = in_source.get(&key).copied().unwrap_or(own);
-            let is_right =
-                own == shown && own.seconds().abs_diff(ttl.seconds()) <= DRIFT_SECONDS_MAX;
-            let ttl = Some(held_ttl(ttl.into()));
-            (!is_right).then_some(Mutation::SetTtl { key, ttl })
-        };
-        let writes: Vec<_> = expiring.into_iter().filter_map(correct).collect();
+            let differs = |ttl: &Ttl| own.seconds().abs_diff(ttl.seconds()) > DRIFT_SECONDS_MAX;
+            drifted.extend(in_source.remove_entry(&key).filter(|(_, ttl)| differs(ttl)));
+            if own != shown {
+                let ttl = Some(held_ttl(own.into()));
+                writes.push(Mutation::SetTtl { key, ttl });
+            }
+        }
+        if !drifted.is_empty() {
+            corrections.add(drifted, Beginning::now(source, &state.prefix).await?);
+        }
         state.has_true_ttls |= next.is_none();
         if !writes.is_empty() || target.state.as_ref() != Some(&state) {
             target.commit(writes, state).await?;

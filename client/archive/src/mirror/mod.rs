@@ -2,6 +2,7 @@
 
 mod comparison;
 mod copy;
+mod corrections;
 mod expiry;
 mod pairs;
 mod promotion;
@@ -28,6 +29,7 @@ pub use self::{
     state::{MirrorState, STATE_KEY, is_bookkeeping},
 };
 use self::{
+    corrections::Corrections,
     expiry::Sweep,
     start::{Facts, Standing, check_confirmed, gap, needs_copy},
     state::{Writer, shows_missing_keys},
@@ -331,6 +333,7 @@ impl Mirror {
         let (mut sweep, mut swept_at) = (Some(Sweep::begin()), None::<Instant>);
         let (mut checked_at, mut next) = (Instant::now(), None);
         let (mut present, mut next_sweep_at) = (changes.present(), Instant::now());
+        let mut corrections = Corrections::default();
         loop {
             if sweep.is_none()
                 && (mem::take(&mut target.had_slow_commit) || Instant::now() >= next_sweep_at)
@@ -338,9 +341,10 @@ impl Mirror {
                 sweep = Some(Sweep::begin());
             }
             if next.is_none() {
-                next = match sweep {
-                    Some(_) => changes.next().now_or_never().transpose()?,
-                    None => Some(changes.next().await?),
+                next = if sweep.is_some() && corrections.has_room() {
+                    changes.next().now_or_never().transpose()?
+                } else {
+                    Some(changes.next().await?)
                 };
             }
             if next
@@ -351,10 +355,10 @@ impl Mirror {
             }
             let is_due =
                 next.is_none() || swept_at.is_none_or(|last| last.elapsed() >= BUSY_SWEEP_INTERVAL);
-            if let Some(rest) = sweep.take_if(|_| is_due) {
+            if let Some(rest) = sweep.take_if(|_| is_due && corrections.has_room()) {
                 let began = rest.began;
                 (sweep, swept_at) = (
-                    rest.advance(&self.source, target).await?,
+                    rest.advance(&self.source, target, &mut corrections).await?,
                     Some(Instant::now()),
                 );
                 next_sweep_at =
@@ -377,7 +381,9 @@ impl Mirror {
                 step.add(received);
             }
             let lag_ms = present.lag_ms(step.end(), &self.source, &self.prefix).await;
+            corrections.drop_changed(&step);
             step.commit(target, lag_ms).await?;
+            corrections.commit_due(target).await?;
             if let Some(state) = target.state.as_ref().filter(|state| state.is_consistent()) {
                 report(MirrorProgress::Reached(state.time()));
             }

@@ -59,6 +59,11 @@ impl Step {
             && self.overlay.bytes() + batch_bytes(batch) <= GROUP_BYTES_MAX
     }
 
+    /// The keys that the step changes.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.overlay.keys()
+    }
+
     /// The position after the step.
     pub(super) fn end(&self) -> &Position {
         &self.end

@@ -146,6 +146,11 @@ pub(crate) struct Beginning {
 }
 
 impl Beginning {
+    /// The beginning of a new watch of `prefix`.
+    pub(crate) async fn now(source: &Client, prefix: &str) -> Result<Self, Error> {
+        Ok(Self::of(&source.watch_full(prefix, None).await?))
+    }
+
     fn of(watch: &FullWatch) -> Self {
         Self {
             time: watch.began_at(),

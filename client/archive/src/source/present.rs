@@ -41,8 +41,8 @@ impl Present {
     ) -> i64 {
         if self.estimate_ms(position).abs() > CLOCK_MARGIN_MS && self.asked_at.elapsed() > INTERVAL
         {
-            if let Ok(Ok(watch)) = timeout(INTERVAL, source.watch_full(prefix, None)).await {
-                (self.known, self.known_at) = (Beginning::of(&watch), Instant::now());
+            if let Ok(Ok(now)) = timeout(INTERVAL, Beginning::now(source, prefix)).await {
+                (self.known, self.known_at) = (now, Instant::now());
             }
             self.asked_at = Instant::now();
         }

@@ -177,6 +177,37 @@ async fn sweep_reaches_the_keys_behind_a_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn sweep_gives_no_value_the_time_of_another() {
+    let clock = TrueClock::start();
+    let (source, target) = (Site::start("source", clock), Site::start("standby", clock));
+    let (client, mut running) = (source.client(), mirror(&source, &target));
+    let put = async |value, time| client.put("lock", value).ttl(seconds(time)).await;
+    put("first", 900).await.expect("written");
+    sleep(seconds(2)).await;
+    running.shutdown().await;
+    for number in 0..1_100 {
+        let key = format!("m{number}");
+        client.put(key, "v").await.expect("written");
+    }
+    put("second", 60).await.expect("written");
+    target.delay("/transactions", Duration::from_millis(100));
+    let (_running, mut seen) = (mirror(&source, &target), Vec::new());
+    for _ in 0..100 {
+        let page = target.client().list("lock").values().await.expect("a page");
+        let entry = &page.values[0];
+        let value = String::from_utf8(entry.value().to_vec()).expect("text");
+        if value == "second" {
+            put("third", 300).await.expect("written");
+        }
+        let minutes = entry.ttl.expect("a time to live").seconds().div_ceil(60);
+        seen.push(format!("{value} for {minutes}"));
+        sleep(Duration::from_millis(50)).await;
+    }
+    seen.dedup();
+    assert_eq!(seen, ["first for 15", "second for 1", "third for 5"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn copy_of_a_mirror_is_restored_while_its_keys_expire() {
     let clock = TrueClock::start();
     let [source, standby, target] =
