@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Environment, History, Record, folders::Folders};
+use super::{History, Record, folders::Folders};
 use crate::{
     api::{Call, Claim, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Token, Write},
     spec::{CLAIM_ENDED, CLAIMED},
@@ -16,6 +16,9 @@ pub(super) const DELETION_LIMIT: usize = 1_000;
 /// The longest call in a calm period. A backup or a snapshot gives up after six seconds.
 const CALM_CALL_MAX: Duration = Duration::from_secs(7);
 
+/// The time for which writes may fail after the node that takes a backup has died.
+const BACKUP_LOCK_MAX: Duration = Duration::from_secs(3);
+
 /// Checks one reply.
 pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static str> {
     let (call, environment) = (&record.request.call, &history.environment);
@@ -28,7 +31,7 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         Reply::Lost => Ok(()),
         Reply::Malformed(_) => Err("a malformed response"),
         Reply::Failed(problem) if problem.is_transient() => {
-            check_transient(record, problem, environment)
+            check_transient(record, problem, history)
         }
         // The server finds the prefix of a snapshot before it checks the rights.
         Reply::Failed(problem)
@@ -87,9 +90,9 @@ fn ensure(holds: bool, anomaly: &'static str) -> Result<(), &'static str> {
 fn check_transient(
     record: &Record,
     problem: &Problem,
-    environment: &Environment,
+    history: &History,
 ) -> Result<(), &'static str> {
-    let call = &record.request.call;
+    let (call, environment) = (&record.request.call, &history.environment);
     let only_frees = match call {
         Call::Read(query, _) => *query != Query::Backup,
         Call::Write(transaction) => {
@@ -116,6 +119,7 @@ fn check_transient(
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),
         // A backup whose node has crashed keeps the next one out for a minute.
         503 if problem.code == "overloaded" && is_backup && environment.has_restarts => Ok(()),
+        503 if problem.code == "lock_timeout" && follows_dead_backup(record, history) => Ok(()),
         // A stale read does not wait for an election.
         503 if ["too_stale", "no_replica"].contains(&&*problem.reason)
             && environment.is_cluster =>
@@ -129,6 +133,17 @@ fn check_transient(
             "a request has failed without a fault",
         ),
     }
+}
+
+/// Whether a backup may have lost its node just before a request, while it had locked the shards.
+fn follows_dead_backup(record: &Record, history: &History) -> bool {
+    let may_hold_locks = |backup: &Record| {
+        matches!(backup.request.call, Call::Read(Query::Backup, _))
+            && backup.reply == Reply::Lost
+            && backup.invoked < record.completed
+            && record.invoked.time < backup.completed.time + BACKUP_LOCK_MAX
+    };
+    history.environment.has_restarts && history.records.iter().any(may_hold_locks)
 }
 
 /// Whether some state gives a legal request this error.

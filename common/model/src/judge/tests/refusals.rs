@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{assert_tells_apart, at, failure, new, of, put};
 use crate::{
-    api::{Call, Reply},
+    api::{Call, Query, Reply},
     judge::History,
 };
 
@@ -20,6 +20,23 @@ fn write_at(time: u64, reply: Reply) -> History {
 fn call_fails_only_before_the_calm() {
     let history = |time| write_at(time, failure(503, "lock_timeout", ""));
     assert_tells_apart(history, 999, 1_000, "a request has failed without a fault");
+}
+
+#[test]
+fn dead_backup_blocks_writes_for_three_seconds() {
+    let history = |time| {
+        let mut history = write_at(time, failure(503, "lock_timeout", ""));
+        let backup = new().call(0, Call::Read(Query::Backup, None), Reply::Lost);
+        history.records.splice(..0, backup.records);
+        history.environment.has_restarts = true;
+        history
+    };
+    assert_tells_apart(
+        history,
+        2_900,
+        3_100,
+        "a request has failed without a fault",
+    );
 }
 
 #[test]
