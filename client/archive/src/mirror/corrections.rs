@@ -12,7 +12,7 @@ use std::{
 use tokio::time::Instant;
 use trandb_client::{Key, Mutation, Ttl};
 
-use super::{expiry::held_ttl, step::Step, target::Target};
+use super::target::Target;
 use crate::{error::Error, source::Beginning};
 
 /// The number of waiting pages at which a sweep pauses.
@@ -42,10 +42,10 @@ impl Corrections {
         self.pages.push_back(Page { ttls, read_at, due });
     }
 
-    /// Drops the corrections of the keys that `step` changes.
-    pub(super) fn drop_changed(&mut self, step: &Step) {
-        for page in &mut self.pages {
-            for key in step.keys() {
+    /// Drops the corrections of keys that change.
+    pub(super) fn drop_changed<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
+        for key in keys {
+            for page in &mut self.pages {
                 page.ttls.remove(key);
             }
         }
@@ -61,7 +61,7 @@ impl Corrections {
         while let Some(page) = self.pages.pop_front_if(|it| it.due.is_passed_at(&position)) {
             let age = page.read_at.elapsed();
             let correct = |(key, ttl): (Key, Ttl)| {
-                let ttl = Some(held_ttl(Duration::from(ttl).saturating_sub(age)));
+                let ttl = Some(Ttl::rounded_up(Duration::from(ttl).saturating_sub(age)).held());
                 Mutation::SetTtl { key, ttl }
             };
             let writes: Vec<_> = page.ttls.into_iter().map(correct).collect();

@@ -381,7 +381,7 @@ impl Mirror {
                 step.add(received);
             }
             let lag_ms = present.lag_ms(step.end(), &self.source, &self.prefix).await;
-            corrections.drop_changed(&step);
+            corrections.drop_changed(step.keys());
             step.commit(target, lag_ms).await?;
             corrections.commit_due(target).await?;
             if let Some(state) = target.state.as_ref().filter(|state| state.is_consistent()) {
