@@ -100,11 +100,13 @@ pub enum ErrorCode {
     IntegerOverflow,
     /// 410: the changes after a watcher's cursor, or the values of a snapshot, are no longer retained.
     CursorExpired,
+    /// 421: the request is meant for another database than that of this server.
+    WrongDatabase,
 }
 
 impl ErrorCode {
     /// All codes, ordered by status.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::InvalidKey,
         Self::InvalidUtf8,
         Self::InvalidHeader,
@@ -130,6 +132,7 @@ impl ErrorCode {
         Self::KeyTooLongInPath,
         Self::UnsupportedMediaType,
         Self::HostNotAllowed,
+        Self::WrongDatabase,
         Self::IdReused,
         Self::NotAnInteger,
         Self::IntegerOverflow,
@@ -169,6 +172,7 @@ impl ErrorCode {
             Self::KeyTooLongInPath | Self::KeyTooLongInBody => "key_too_long",
             Self::UnsupportedMediaType => "unsupported_media_type",
             Self::HostNotAllowed => "host_not_allowed",
+            Self::WrongDatabase => "wrong_database",
             Self::IdReused => "id_reused",
             Self::NotAnInteger => "not_an_integer",
             Self::IntegerOverflow => "integer_overflow",
@@ -210,6 +214,7 @@ impl ErrorCode {
             Self::KeyTooLongInPath | Self::KeyTooLongInBody => "The key is too long",
             Self::UnsupportedMediaType => "The media type is not supported",
             Self::HostNotAllowed => "The host name is not allowed",
+            Self::WrongDatabase => "The server has another database",
             Self::IdReused => "The id was used for another request",
             Self::NotAnInteger => "The value is not an integer",
             Self::IntegerOverflow => "The sum is out of range",
@@ -250,7 +255,7 @@ impl ErrorCode {
             Self::ValueTooLarge | Self::TransactionTooLarge => 413,
             Self::KeyTooLongInPath => 414,
             Self::UnsupportedMediaType => 415,
-            Self::HostNotAllowed => 421,
+            Self::HostNotAllowed | Self::WrongDatabase => 421,
             Self::IdReused | Self::NotAnInteger | Self::IntegerOverflow => 422,
             Self::UnsupportedTransferCoding => 501,
             Self::LockTimeout | Self::Overloaded | Self::NotReady | Self::ShardUnavailable => 503,
@@ -299,6 +304,7 @@ impl ErrorCode {
             | Self::KeyTooLongInBody
             | Self::UnsupportedMediaType
             | Self::HostNotAllowed
+            | Self::WrongDatabase
             | Self::Unauthorized
             | Self::Forbidden
             | Self::IdReused

@@ -36,6 +36,8 @@ pub enum Reason {
     ClaimEnded,
     /// `forbidden`: the database has too many claims.
     TooManyClaims,
+    /// `not_ready`: a restore or the full copy of a mirror has not written all keys yet.
+    Loading,
 }
 
 impl Reason {
@@ -56,6 +58,7 @@ impl Reason {
         Self::Claimed,
         Self::ClaimEnded,
         Self::TooManyClaims,
+        Self::Loading,
     ];
 
     /// The stable name, in snake case.
@@ -76,6 +79,7 @@ impl Reason {
             Self::Claimed => "claimed",
             Self::ClaimEnded => "claim_ended",
             Self::TooManyClaims => "too_many_claims",
+            Self::Loading => "loading",
         }
     }
 

@@ -1,2 +1,2 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-/** The version of this client. */ export const VERSION = "0.1.2";
+/** The version of this client. */ export const VERSION = "0.2.0";

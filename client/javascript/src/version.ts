@@ -1,2 +1,2 @@
 /** The version of this client. */
-export const VERSION: string = "0.1.2";
+export const VERSION: string = "0.2.0";

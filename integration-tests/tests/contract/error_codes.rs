@@ -48,7 +48,9 @@ fn reason_for_absence(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::MemberNotFound => Some("the server runs alone"),
         ErrorCode::Unauthorized => Some("the server has no tokens"),
         ErrorCode::DiskFull => Some("nothing is written to a disk"),
-        ErrorCode::HostNotAllowed | ErrorCode::UnsupportedTransferCoding => {
+        ErrorCode::HostNotAllowed
+        | ErrorCode::WrongDatabase
+        | ErrorCode::UnsupportedTransferCoding => {
             Some("no script sends such a header")
         }
     }

@@ -14,7 +14,8 @@
 //! |---|---|
 //! | 12 | all of release `11a1cf2f` |
 //! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
-//! | 14 | successors, addresses that a copy has left behind, numbered processes, checkpoints in health reports, and `WriteOnce` |
+//! | 14 | all of release `0156cf43`: successors, addresses that a copy has left behind, numbered processes, checkpoints in health reports, and `WriteOnce` |
+//! | 15 | the refusal of a name whose node still runs |
 //!
 //! The requests for a node's traffic and for a recovery's report are sent at every version. An earlier release merely
 //! refuses them.
@@ -53,12 +54,12 @@ impl VersionRange {
 
 /// The versions that this release speaks.
 pub const SUPPORTED: VersionRange = VersionRange {
-    oldest: ProtocolVersion(13),
-    newest: ProtocolVersion(14),
+    oldest: ProtocolVersion(14),
+    newest: ProtocolVersion(15),
 };
 
 /// The earlier release that speaks the oldest supported version.
-pub const PREVIOUS_RELEASE: &str = "7c92d88c";
+pub const PREVIOUS_RELEASE: &str = "0156cf43";
 
 /// The first version in which nodes refuse the requests and splits of another epoch of the cluster.
 pub const CLUSTER_EPOCHS: ProtocolVersion = ProtocolVersion(13);
@@ -68,3 +69,6 @@ pub const SUCCESSORS: ProtocolVersion = ProtocolVersion(14);
 
 /// The first version with [`Command::WriteOnce`](trandb_engine::Command::WriteOnce).
 pub const WRITE_ONCE: ProtocolVersion = ProtocolVersion(14);
+
+/// The first version in which a joining node learns that the owner of its name still runs.
+pub const NAMES_IN_USE: ProtocolVersion = ProtocolVersion(15);
