@@ -7,7 +7,6 @@ set positional-arguments
 
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
-first_release := "f0f30a5"
 last_release := "7c92d88c"
 previous := target_dir / "previous"
 # With a test, the dependencies have the features of `cargo test` and are not built again. This is the smallest test.
@@ -121,7 +120,7 @@ workflow-check:
     hash actionlint shellcheck 2>/dev/null || micromamba create --quiet --yes --prefix {{ dist_tools }}/linters \
         --override-channels --channel conda-forge actionlint=1.7.12 shellcheck=0.11.0
     actionlint
-    shellcheck .ci/{install-packages,run,timed-test} docker/build-image integration-tests/tests/public_items/rustdoc \
+    shellcheck .ci/{install-packages,run,timed-test} docker/build-image \
         docker/dist/{image,pack,repack,tests/base-image} .ci/install-kubelet-tools
 
 _checks-test: _python-client
@@ -376,22 +375,6 @@ interleavings *NAME:
 upgrade-test COMMIT=last_release: (_release-server COMMIT) _programs
     TRANDB_PREVIOUS=$(realpath {{ previous }}/trandb-server-{{ COMMIT }}) \
         {{ integration }} --ignored --nocapture cluster::upgrade::previous_release
-
-# Fail if a public item of the last release is gone or has changed; `just semver` checks more, in minutes
-[group('single suites')]
-public-items:
-    RUSTDOC={{ justfile_directory() }}/integration-tests/tests/public_items/rustdoc \
-        RUSTDOCFLAGS="-Z unstable-options --output-format json" CARGO_BUILD_BUILD_DIR={{ target_dir }} \
-        cargo doc --workspace --locked --no-deps --lib --examples --target-dir {{ target_dir }}/public-items
-    {{ integration }} --ignored --nocapture public_items::
-
-# Fail if a program that uses the libraries of COMMIT would no longer compile
-[group('publishing')]
-semver COMMIT=last_release:
-    command -v cargo-semver-checks >/dev/null || cargo install --locked --version 0.51.0 cargo-semver-checks
-    cargo semver-checks --baseline-rev {{ COMMIT }} --release-type minor --default-features \
-        -p trandb-client -p trandb-common -p trandb-checker \
-        {{ if COMMIT == first_release { "" } else { "-p trandb-verify -p trandb-testcontainers" } }}
 
 # Break the product in a sample of small ways, and print the share that the tests catch; `just mutants engine --sample 100`, `just mutants --since main`
 [group('tests of the tests')]

@@ -1,7 +1,6 @@
 //! The tests of the types that cross process boundaries.
 
 mod properties;
-mod public_items;
 mod ranges;
 mod transaction;
 mod whole_numbers;

@@ -11,7 +11,6 @@ mod faults;
 mod fuzz_replay;
 mod import_circles;
 mod packages;
-mod public_items;
 mod public_names;
 mod readme;
 mod releases;

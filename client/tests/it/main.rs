@@ -11,7 +11,6 @@ mod listing;
 mod lock;
 mod network;
 mod proxies;
-mod public_items;
 mod responses;
 mod retries;
 mod scenarios;

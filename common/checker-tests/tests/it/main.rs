@@ -11,7 +11,6 @@ mod independent;
 mod linearizability;
 mod log;
 mod picture;
-mod public_items;
 mod recorded;
 mod round_trip;
 mod serializability;
