@@ -7,7 +7,7 @@ set positional-arguments
 
 host := `rustc --print host-tuple`
 target_dir := env("CARGO_TARGET_DIR", "target")
-last_release := "7c92d88c"
+last_release := "0156cf43"
 previous := target_dir / "previous"
 # With a test, the dependencies have the features of `cargo test` and are not built again. This is the smallest test.
 build_as_for_tests := "cargo build --workspace --locked --test common"
