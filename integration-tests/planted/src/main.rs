@@ -249,8 +249,8 @@ impl Arguments {
 mod tests {
     use super::*;
 
-    /// Keeps the patches applicable: it fails as soon as a change to the code breaks one of them.
     #[test]
+    #[ignore = "a stale patch fails only the release check: just suite planted"]
     fn every_patch_applies_and_names_its_test() {
         let bugs = bug::all(working_copy::repository_root()).expect("every patch has its header");
         let violations: Vec<String> = bugs
@@ -264,11 +264,12 @@ mod tests {
              below its header with the output of `git diff`.\n",
             violations.join("\n  ")
         );
-        assert!(bugs.len() >= 20, "only {} bugs", bugs.len());
+        assert!((100..=200).contains(&bugs.len()), "{} bugs", bugs.len());
     }
 
     /// A bug that needs a build of its own adds minutes to each run.
     #[test]
+    #[ignore = "a stale patch fails only the release check: just suite planted"]
     fn every_patch_changes_only_bodies_of_functions() {
         let root = working_copy::repository_root();
         let plan = Plan::new(root, bug::all(root).unwrap());
@@ -279,9 +280,10 @@ mod tests {
         assert_eq!(unwoven.collect::<Vec<_>>(), [""; 0]);
     }
 
-    /// It fails as soon as a module of tests moves, or a named test leaves the gate. Only a run of the bugs shows that
-    /// the tests themselves exist.
+    /// Fails if a module of tests has moved, or a named test has left the gate. Only a run of the bugs shows that the
+    /// tests themselves exist.
     #[test]
+    #[ignore = "a stale patch fails only the release check: just suite planted"]
     fn every_named_test_is_in_a_module_and_in_the_gate() {
         let root = working_copy::repository_root();
         let metadata = cargo_metadata::MetadataCommand::new()
