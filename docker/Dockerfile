@@ -13,8 +13,11 @@ WORKDIR /data
 
 # What both ways share: everything but the binaries.
 FROM scratch AS base
-# For `--data-dir /data`. A new volume that is mounted here takes over the owner.
+# A new volume that is mounted here takes over the owner.
 COPY --from=empty --chown=65532:65532 /data /data
+VOLUME /data
+# TRANDB_DATA_DIR would conflict with `--in-memory`, and make `--testing` keep its data.
+ENV _TRANDB_DEFAULT_DATA_DIR=/data
 # A number, since an empty file system has no /etc/passwd to look a name up in.
 USER 65532:65532
 ENV TRANDB_LISTEN=0.0.0.0:8080
@@ -32,7 +35,7 @@ ENTRYPOINT ["/trandb-server"]
 FROM base AS prebuilt
 COPY docker/context/ /
 
-FROM rust:1-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # For `--version`, if the sources are not a plain clone: --build-arg SOURCE_COMMIT="$(git rev-parse HEAD)"

@@ -1,13 +1,14 @@
-# Three nodes that are one cluster:
+# Three nodes that are one cluster. The first command creates its secrets, and is needed once:
 #
+#   (umask 077; for it in ADMIN_TOKEN PEER_SECRET; do echo "TRANDB_$it=$(openssl rand -hex 32)"; done >> docker/.env)
 #   docker compose -f docker/compose.yaml up
 #
 # The same with Grafana at http://127.0.0.1:3000 and Prometheus at http://127.0.0.1:9090:
 #
 #   docker compose -f docker/compose.yaml --profile observe up
 #
-# The first time it builds the image, unless `just image` has done so: that takes some minutes. Works with
-# Compose v2 and with docker-compose 1.29.
+# The first time it builds the image, unless `just image` has done so: that takes some minutes. After a change of
+# release, add --build: an older image may ignore the secrets. Works with Compose v2 and with docker-compose 1.29.
 
 x-node: &node
   image: trandb
@@ -26,6 +27,11 @@ x-environment: &environment
   TRANDB_BOOTSTRAP_EXPECT: "3"
   TRANDB_DATA_DIR: /data
   TRANDB_PEER_LISTEN: 0.0.0.0:8081
+  TRANDB_ADMIN_TOKEN: &token ${TRANDB_ADMIN_TOKEN:?the top of docker/compose.yaml shows how to create it}
+  TRANDB_PEER_SECRET: ${TRANDB_PEER_SECRET:?the top of docker/compose.yaml shows how to create it}
+  # For upgrades. The nodes get these variables only if the shell or docker/.env sets them.
+  TRANDB_ALLOW_PLAIN_PEERS:
+  TRANDB_HOLD_VERSION:
 
 x-observer: &observer
   profiles: [observe]
@@ -47,7 +53,7 @@ services:
       TRANDB_PEER_ADVERTISE: n1:8081
     volumes: ["n1:/data"]
     ports:
-      # Loopback only: these nodes have neither TLS nor tokens. See docs/operating/security.md.
+      # Loopback only: clients connect without TLS. See docs/operating/security.md.
       - "127.0.0.1:8080:8080"
   n2:
     <<: *node
@@ -73,6 +79,11 @@ services:
   prometheus:
     <<: *observer
     image: prom/prometheus:v3.5.0
+    environment:
+      TOKEN: *token
+    # Prometheus reads no variables, so the token goes into a file.
+    entrypoint: [sh, -c, 'printf %s "$$TOKEN" > /run/secrets/trandb-token && exec prometheus "$$@"', sh]
+    tmpfs: ["/run/secrets:mode=1777"]
     command:
       - --config.file=/etc/trandb/prometheus.yaml
       - --storage.tsdb.path=/prometheus

@@ -9,8 +9,8 @@ scrape_configs:
   - job_name: trandb
     static_configs:
       - targets: ["n1:8080", "n2:8080", "n3:8080"]
-    # With --tokens:
-    #   authorization: {credentials_file: /run/secrets/trandb-token}
+    # Any token may read the metrics.
+    basic_auth: {username: prometheus, password_file: /run/secrets/trandb-token}
     # With --tls-cert:
     #   scheme: https
     #   tls_config: {ca_file: /run/secrets/trandb-ca}

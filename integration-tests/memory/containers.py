@@ -91,10 +91,9 @@ def create_nodes(image: str, plan: Plan) -> Iterator[list[Node]]:
             options += [f"--memory={plan.mebibytes}m", f"--memory-swap={plan.mebibytes}m"]
             # The name of a stopped node is not looked up outside the network.
             options += [f"--network={label}", f"--network-alias={name}", "--dns=127.0.0.1", "--dns-search=."]
-            flags = [f"--shards={plan.shards}"]
-            if plan.disk:
-                options.append("--volume=/data")
-                flags.append("--data-dir=/data")
+            flags = [f"--shards={plan.shards}", "--insecure"]
+            if not plan.disk:
+                flags.append("--in-memory")
             if plan.nodes > 1:
                 flags += [f"--name={name}", f"--advertise={name}:8080", f"--bootstrap-expect={plan.nodes}"]
                 flags += ["--peer-listen=0.0.0.0:8081", f"--peer-advertise={name}:8081"]

@@ -18,6 +18,15 @@ def test_image_is_built_once_and_never_pulled(file: str) -> None:
     assert {node.get("pull_policy") for node in nodes} == {"never"}
 
 
+@pytest.mark.parametrize(
+    ("file", "secrets"), [("compose.yaml", ["ADMIN_TOKEN", "PEER_SECRET"]), ("alone.yaml", ["ADMIN_TOKEN"])]
+)
+def test_secrets_have_no_default(file: str, secrets: list[str]) -> None:
+    for service in yaml.safe_load((DOCKER / file).read_text())["services"].values():
+        for name in secrets if service["image"] == "trandb" else []:
+            assert service["environment"][f"TRANDB_{name}"].startswith(f"${{TRANDB_{name}:?")
+
+
 @pytest.fixture
 def services() -> dict[str, Any]:
     return yaml.safe_load((DOCKER / "compose.yaml").read_text())["services"]
@@ -42,6 +51,13 @@ def test_prometheus_scrapes_all_nodes(services: dict[str, Any]) -> None:
     (job,) = prometheus_config()["scrape_configs"]
     nodes = [f"{name}:8080" for name, service in services.items() if service["image"] == "trandb"]
     assert job["static_configs"] == [{"targets": nodes}]
+
+
+def test_prometheus_gets_the_token(services: dict[str, Any]) -> None:
+    (job,) = prometheus_config()["scrape_configs"]
+    prometheus = services["prometheus"]
+    assert prometheus["environment"]["TOKEN"] == services["n1"]["environment"]["TRANDB_ADMIN_TOKEN"]
+    assert f'"$$TOKEN" > {job["basic_auth"]["password_file"]} ' in prometheus["entrypoint"][2]
 
 
 def test_alerts_find_the_job() -> None:

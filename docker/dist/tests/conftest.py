@@ -87,7 +87,7 @@ def container(*arguments):
     try:
         yield Container(name)
     finally:
-        run("docker", "rm", "--force", name)
+        run("docker", "rm", "--force", "--volumes", name)
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """The archive, the package and the image of this machine's architecture, in use."""
 
 import re
+import secrets
 
 import pytest
 
@@ -35,6 +36,9 @@ def test_names_resolve_without_the_modules_of_the_machine(clean):
     assert clean.output("getent hosts n1.localhost").startswith(("127.0.0.1", "::1"))
     first = "--listen 127.0.0.2:8080 --peer-listen 127.0.0.2:8081 --bootstrap-expect 1 --allowed-hosts n1.localhost"
     second = "--listen 127.0.0.3:8080 --peer-listen 127.0.0.3:8081 --join n1.localhost:8081"
+    # A cluster of one node begins with the directory of a single server.
+    ready = "until curl --fail http://127.0.0.1:8080/readyz; do sleep 0.3; done"
+    clean.run(f"trandb-server --data-dir trandb-data-n1 & {ready}; kill $!; wait")
     clean.run(f"trandb-server --name n1 {first} >/tmp/n1 2>&1 & trandb-server --name n2 {second} >/tmp/n2 2>&1 &")
     clean.wait_until("curl --fail http://127.0.0.2:8080/readyz")
     clean.run("trandb --endpoint http://n1.localhost:8080 --timeout 1m limits")
@@ -101,8 +105,9 @@ def test_suggested_settings_work_and_outlive_an_upgrade(booted):
     booted.run(INSTALL)
     booted.run("trandb certs /etc/trandb --host db.example")
     token = booted.output("trandb token new --name app --read '' --write '' --append /etc/trandb/tokens.jsonl")
-    booted.run("chown -R trandb /etc/trandb")
-    edits = "s/^#TRANDB/TRANDB/; s/n1:/localhost:/; s/,n2.*//; s/EXPECT=3/EXPECT=1/; s/0.0.0.0:/127.0.0.1:/"
+    booted.run("head -c 32 /dev/urandom | base64 >/etc/trandb/peer-secret; chown -R trandb /etc/trandb")
+    # A cluster of one node begins with the directory of the single server.
+    edits = r"/trandb\/node/d; s/^#TRANDB/TRANDB/; s/n1:/localhost:/; s/,n2.*//; s/EXPECT=3/EXPECT=1/"
     booted.run(f"sed -i '{edits}' /etc/default/trandb")
     booted.run(INSTALL)
 
@@ -111,6 +116,13 @@ def test_suggested_settings_work_and_outlive_an_upgrade(booted):
     assert not booted.succeeds(command)
     booted.run(f"TRANDB_TOKEN={token} {command}")
     booted.wait_until("test -s /var/log/trandb/audit.jsonl && test -d /var/lib/trandb/backups")
+
+
+def test_other_address_needs_tokens(booted: Container) -> None:
+    booted.run(INSTALL)
+    booted.run("echo TRANDB_LISTEN=0.0.0.0:8080 >>/etc/default/trandb")
+    assert not booted.succeeds("systemctl restart trandb")
+    booted.wait_until("journalctl --unit trandb | grep -e --insecure")
 
 
 def test_invalid_setting_is_not_retried(booted):
@@ -154,7 +166,7 @@ def test_image_is_built_from_the_archive(architecture):
     run(IMAGE_SCRIPT, archive(architecture), tag)
     assert run("docker", "image", "inspect", "--format={{.Architecture}}", tag).stdout.strip() == architecture
     if architecture == NATIVE:
-        with container(tag) as node:
-            command = ["docker", "exec", node.name, "/trandb", "--endpoint=http://127.0.0.1:8080", "--retries=20"]
+        with container(f"--env=TRANDB_ADMIN_TOKEN={secrets.token_hex()}", tag) as node:
+            command = ["docker", "exec", node.name, "/trandb", "--retries=20"]
             run(*command, "put", "name", "Ada")
             assert run(*command, "get", "name").stdout.strip() == "Ada"

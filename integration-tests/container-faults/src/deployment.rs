@@ -23,6 +23,8 @@ use crate::{
 /// The limit of a request. It is longer than the server's own, so that most failures have a response.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
+const PEER_SECRET: &str = "the-secret-of-this-run";
+
 /// The tags of the images.
 pub(crate) struct Images {
     pub(crate) current: String,
@@ -36,6 +38,16 @@ impl Images {
     }
 }
 
+/// A node's progress in the upgrade from the last release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The last release, which has no peer secret.
+    Previous,
+    /// The image under test, with `--hold-version`, and with `--allow-plain-peers` beside a peer secret.
+    Mixed,
+    Current,
+}
+
 /// A host, and the node that runs or last ran on it.
 struct Node {
     // Dropped before its host.
@@ -45,7 +57,7 @@ struct Node {
     name: RefCell<String>,
     is_member: Cell<bool>,
     is_founder: Cell<bool>,
-    is_upgraded: Cell<bool>,
+    stage: Cell<Stage>,
     moves: Cell<usize>,
     /// The logs of the host's ended processes.
     log: RefCell<String>,
@@ -103,6 +115,7 @@ impl<'a> Deployment<'a> {
         let address = self.network.address(id, 0);
         self.network.connect(host.id(), address).await?;
         let client = self.client_builder_for(&host).retries(RetryPolicy::none());
+        let is_previous = schedule.begins_with_upgrade() && id.0 < self.settings.founders;
         Ok(Node {
             process: Mutex::default(),
             client: client.build()?,
@@ -110,9 +123,11 @@ impl<'a> Deployment<'a> {
             name: RefCell::default(),
             is_member: Cell::new(false),
             is_founder: Cell::new(false),
-            is_upgraded: Cell::new(
-                !schedule.begins_with_upgrade() || id.0 >= self.settings.founders,
-            ),
+            stage: Cell::new(if is_previous {
+                Stage::Previous
+            } else {
+                Stage::Current
+            }),
             moves: Cell::new(0),
             log: RefCell::default(),
         })
@@ -238,15 +253,15 @@ impl<'a> Deployment<'a> {
         self.network.connect(node.host.id(), address).await
     }
 
-    /// Lets the next start use the image under test.
-    pub(crate) fn upgrade(&self, host: HostId) {
-        self.node(host).is_upgraded.set(true);
+    /// Lets the next start use the image and the flags of a stage.
+    pub(crate) fn upgrade(&self, host: HostId, stage: Stage) {
+        self.node(host).stage.set(stage);
     }
 
     pub(crate) async fn start(&self, host: HostId) -> anyhow::Result<()> {
         let node = self.node(host);
         let previous = self.images.previous.as_ref();
-        let tag = previous.filter(|_| !node.is_upgraded.get());
+        let tag = previous.filter(|_| node.stage.get() == Stage::Previous);
         let tag = tag.unwrap_or(&self.images.current);
         let flags = self.flags(host);
         let _ = writeln!(node.log.borrow_mut(), "=== {tag}: {}", flags.join(" "));
@@ -329,8 +344,23 @@ impl<'a> Deployment<'a> {
         } else {
             flags.push("--insecure".to_owned());
         }
+        let stage = node.stage.get();
+        if !settings.has_disk() && stage != Stage::Previous {
+            flags.push("--in-memory".to_owned());
+        }
         if !settings.is_cluster() {
             return flags;
+        }
+        if settings.has_peer_secret() && stage != Stage::Previous {
+            flags.push(format!("--peer-secret={PEER_SECRET}"));
+        }
+        if stage == Stage::Mixed {
+            flags.push("--hold-version".to_owned());
+            flags.extend(
+                settings
+                    .has_peer_secret()
+                    .then(|| "--allow-plain-peers".to_owned()),
+            );
         }
         let address = |host| {
             let address = self.network.address(host, self.node(host).moves.get());

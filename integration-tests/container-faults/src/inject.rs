@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     ballast,
-    deployment::Deployment,
+    deployment::{Deployment, Stage},
     oracles::health,
     retry::retry,
     schedule::{Cut, Fault, HostId, TimedFault, Wave},
@@ -151,12 +151,20 @@ impl Injector<'_> {
         Ok(())
     }
 
-    /// Follows the steps of the manual.
+    /// Follows the steps of the changelog.
     async fn upgrade(&self, hosts: &[HostId]) -> anyhow::Result<()> {
+        if self.deployment.settings.is_cluster() {
+            self.restart_in_turn(hosts, Stage::Mixed).await?;
+        }
+        self.restart_in_turn(hosts, Stage::Current).await?;
+        health::await_newest_protocol(self.deployment).await
+    }
+
+    async fn restart_in_turn(&self, hosts: &[HostId], stage: Stage) -> anyhow::Result<()> {
         let deployment = self.deployment;
         for &host in hosts {
             deployment.stop(host).await?;
-            deployment.upgrade(host);
+            deployment.upgrade(host, stage);
             self.start_later(&[host]).await?;
             retry(&format!("the node on {host} is ready"), async || {
                 ensure!(deployment.client(host).is_ready().await?, "it is not");
@@ -164,6 +172,6 @@ impl Injector<'_> {
             })
             .await?;
         }
-        health::await_newest_protocol(deployment).await
+        Ok(())
     }
 }

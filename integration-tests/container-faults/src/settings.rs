@@ -14,7 +14,7 @@ pub(crate) struct Settings {
     pub(crate) founders: usize,
     pub(crate) replicas: usize,
     pub(crate) storage: Storage,
-    /// TLS for clients and between nodes, and tokens.
+    /// TLS for clients and between nodes, and tokens. Otherwise the nodes share a peer secret.
     pub(crate) is_secure: bool,
     pub(crate) has_small_memory: bool,
     shards: usize,
@@ -60,6 +60,10 @@ impl Settings {
 
     pub(crate) fn is_cluster(&self) -> bool {
         self.founders > 1
+    }
+
+    pub(crate) fn has_peer_secret(&self) -> bool {
+        self.is_cluster() && !self.is_secure
     }
 
     pub(crate) fn has_disk(&self) -> bool {

@@ -142,6 +142,8 @@ impl ContainerCluster {
             .with_exposed_port(PORT.tcp())
             .with_network(&self.clients)
             .with_env_var("TRANDB_NAME", node_name(number))
+            .with_env_var("TRANDB_INSECURE", "true")
+            .with_env_var("TRANDB_PEER_SECRET", "the-secret-of-this-test")
             .with_env_var("TRANDB_SHARDS", "4")
             .with_env_var("TRANDB_PEERS", all.join(","))
             .with_env_var("TRANDB_BOOTSTRAP_EXPECT", self.members.len().to_string())

@@ -10,7 +10,7 @@ use super::node::Node;
 #[ignore = "needs Docker and the image: just integration-test"]
 async fn image_matches_recorded_responses() {
     for script in contract::scripts() {
-        let node = Node::start_with_flags(script.flags).await;
+        let node = Node::start_with_flags(&[script.flags, &["--in-memory"]].concat()).await;
         let address = node.address().parse().expect("an address");
         let run = contract::run_script(&script, &Target::Socket(address)).await;
         assert_recorded(script.name, &run.transcript);

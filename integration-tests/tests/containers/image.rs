@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use reqwest::StatusCode;
+use reqwest::{Method, StatusCode};
 use serde_json::Value;
 use testcontainers::bollard::models::HealthStatusEnum;
 
@@ -25,6 +25,48 @@ async fn image_runs_without_flags_or_root() {
     let processes = node.processes().await;
     assert_eq!(processes.len(), 1, "{processes:?}");
     assert_eq!(processes[0]["UID"], USER);
+}
+
+#[tokio::test]
+#[ignore = "needs Docker and the image: just integration-test"]
+async fn image_needs_credentials() {
+    let exit = run_to_exit(&[], &[]).await;
+
+    assert_ne!(exit.code, 0);
+    for way_out in ["TRANDB_ADMIN_TOKEN", "insecure"] {
+        let is_named = exit.output.to_lowercase().contains(&way_out.to_lowercase());
+        assert!(is_named, "{}", exit.output);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Docker and the image: just integration-test"]
+async fn image_with_a_token_keeps_its_data_and_admits_nobody_else() {
+    const TOKEN: &str = "the-token-of-this-test";
+    let variables = [("TRANDB_INSECURE", "false"), ("TRANDB_ADMIN_TOKEN", TOKEN)];
+    let mut node = Node::start_with(&variables, |_| {}).await;
+    let put = node.request(Method::PUT, "/keys/k").bearer_auth(TOKEN);
+    put.body("v").send().await.expect("a response");
+
+    node.restart().await;
+
+    assert_eq!(node.get("/keys/k").await.status(), StatusCode::UNAUTHORIZED);
+    let get = node.request(Method::GET, "/keys/k").bearer_auth(TOKEN);
+    let response = get.send().await.expect("a response");
+    assert_eq!(response.text().await.expect("a body"), "v");
+}
+
+#[tokio::test]
+#[ignore = "needs Docker and the image: just integration-test"]
+async fn image_in_memory_or_for_tests_forgets_its_data() {
+    for variable in ["TRANDB_IN_MEMORY", "TRANDB_TESTING"] {
+        let mut node = Node::start_with(&[(variable, "true")], |_| {}).await;
+        assert_eq!(node.put("/keys/k", "v").await.status(), StatusCode::OK);
+
+        node.restart().await;
+
+        assert_eq!(node.get("/keys/k").await.status(), StatusCode::NOT_FOUND);
+    }
 }
 
 #[tokio::test]

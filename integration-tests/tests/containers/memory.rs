@@ -60,7 +60,7 @@ async fn fill_free_and_refill(value_size: usize) {
 
 async fn small_node() -> Node {
     let limit = i64::try_from(MEMORY_LIMIT).expect("a small number");
-    Node::start_with(&[], move |config| {
+    Node::start_with(&[("TRANDB_IN_MEMORY", "true")], move |config| {
         config.memory = Some(limit);
         // Disables swap.
         config.memory_swap = Some(limit);

@@ -11,6 +11,7 @@ use testcontainers::core::wait::{ExitWaitStrategy, HttpWaitStrategy};
 use testcontainers::core::{IntoContainerPort, WaitFor};
 use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerAsync, GenericImage, ImageExt};
+use trandb_integration_tests::eventually;
 
 pub(crate) const NAME: &str = "trandb";
 pub(crate) const TAG: &str = "test";
@@ -31,12 +32,12 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Runs `docker run trandb:test` and waits until the server is ready.
+    /// Runs the image without credentials, and waits until the server is ready.
     pub(crate) async fn start() -> Self {
         Self::start_with(&[], |_| {}).await
     }
 
-    /// Runs `docker run trandb:test FLAGS`.
+    /// Runs the image with flags.
     pub(crate) async fn start_with_flags(flags: &[&str]) -> Self {
         Self::start_as(flags, &[], |_| {}).await
     }
@@ -64,6 +65,7 @@ impl Node {
             .with_wait_for(WaitFor::http(ready))
             .with_cmd(flags.iter().copied())
             .with_startup_timeout(TEST_TIMEOUT)
+            .with_env_var("TRANDB_INSECURE", "true")
             .with_host_config_modifier(move |config| {
                 publish_on_loopback(config);
                 settings(config);
@@ -75,16 +77,28 @@ impl Node {
             .start()
             .await
             .unwrap_or_else(|error| panic!("the server did not become ready: {error}"));
-        let port = container
-            .get_host_port_ipv4(PORT)
-            .await
-            .expect("a published port");
         Self {
+            address: published_address(&container).await,
             container,
             docker,
             http: http_client(),
-            address: format!("127.0.0.1:{port}"),
         }
+    }
+
+    /// Stops the container, starts it again, and waits until the server is ready.
+    pub(crate) async fn restart(&mut self) {
+        assert_eq!(self.stop().await, 0);
+        self.container.start().await.expect("docker start");
+        self.address = published_address(&self.container).await;
+        eventually("the server is ready again", async || {
+            let response = self.request(Method::GET, "/readyz").send().await;
+            response.is_ok_and(|response| response.status().is_success())
+        })
+        .await;
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        self.container.id()
     }
 
     /// `host:port` for raw connections.
@@ -163,6 +177,11 @@ impl Node {
     }
 }
 
+async fn published_address(container: &ContainerAsync<GenericImage>) -> String {
+    let port = container.get_host_port_ipv4(PORT).await;
+    format!("127.0.0.1:{}", port.expect("a published port"))
+}
+
 /// Creates an HTTP client with its own connections.
 pub(crate) fn http_client() -> Client {
     trandb_security::tls::crypto_provider();
@@ -185,6 +204,7 @@ pub(crate) async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) 
     let mut request = GenericImage::new(NAME, TAG)
         .with_wait_for(WaitFor::exit(ExitWaitStrategy::new()))
         .with_cmd(arguments.iter().copied())
+        .with_host_config_modifier(publish_on_loopback)
         .with_startup_timeout(TEST_TIMEOUT);
     for (name, value) in variables {
         request = request.with_env_var(*name, *value);

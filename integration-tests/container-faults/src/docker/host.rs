@@ -75,7 +75,7 @@ impl Host {
         let listen = SPARE_ENDPOINT.replace("http://", "--listen=");
         let bind = secrets.map(|folder| vec![format!("{}:{SECRETS}:ro", folder.display())]);
         let request = GenericImage::new(IMAGE, TEST_TAG)
-            .with_cmd([&listen, "--threads=1"])
+            .with_cmd([&listen, "--threads=1", "--in-memory"])
             .with_health_check(Healthcheck::none())
             .with_host_config_modifier(move |config| {
                 config.binds.clone_from(&bind);
