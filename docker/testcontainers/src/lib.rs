@@ -18,7 +18,10 @@ pub const PORT: ContainerPort = ContainerPort::Tcp(8080);
 /// The path of the file to load within the container.
 const LOAD_PATH: &str = "/load.jsonl";
 
-/// The image of a server with `--testing`.
+const LOOPBACK: &str = "127.0.0.1";
+
+/// A server with `--testing`, ready to be started. It asks for no credentials, so its port is published only on
+/// 127.0.0.1. `ImageExt::with_host_config_modifier` replaces that restriction.
 ///
 /// Further settings are `TRANDB_*` variables (`ImageExt::with_env_var`). The start waits for the server's log line
 /// `ready`, so `TRANDB_LOG` must keep the level `info`. If the server exits instead, the error holds its log.
@@ -27,6 +30,7 @@ const LOAD_PATH: &str = "/load.jsonl";
 pub struct TranDb {
     faults: Option<String>,
     load: Option<CopyToContainer>,
+    is_on_all_interfaces: bool,
 }
 
 impl TranDb {
@@ -53,21 +57,40 @@ impl TranDb {
         self
     }
 
-    /// Publishes the port on 127.0.0.1 only, where Docker's default is all addresses. Omit it if Docker runs on
-    /// another host, as in many CI systems.
-    pub fn on_loopback(self) -> ContainerRequest<Self> {
-        self.with_host_config_modifier(|config| {
-            let binding = PortBinding {
-                host_ip: Some("127.0.0.1".to_owned()),
-                host_port: None,
-            };
+    /// Publishes the port on all addresses of Docker's host, instead of 127.0.0.1. Anybody who reaches that host can
+    /// then use the server.
+    ///
+    /// A test needs this if Docker runs on another host, or the test itself in a container. If the host's name has a
+    /// dot, also put it into the variable `TRANDB_ALLOWED_HOSTS`.
+    pub fn on_all_interfaces(mut self) -> Self {
+        self.is_on_all_interfaces = true;
+        self
+    }
+}
+
+impl From<TranDb> for ContainerRequest<TranDbImage> {
+    fn from(settings: TranDb) -> Self {
+        if settings.is_on_all_interfaces {
+            return TranDbImage(settings).into();
+        }
+        TranDbImage(settings).with_host_config_modifier(|config| {
             config.publish_all_ports = Some(false);
-            config.port_bindings = Some(HashMap::from([(PORT.to_string(), Some(vec![binding]))]));
+            // `with_mapped_port` may have chosen the host's port.
+            let ports = config.port_bindings.get_or_insert_default();
+            let any_port = Some(vec![PortBinding::default()]);
+            ports.entry(PORT.to_string()).or_insert(any_port);
+            for binding in ports.values_mut().flatten().flatten() {
+                binding.host_ip = Some(LOOPBACK.to_owned());
+            }
         })
     }
 }
 
-impl Image for TranDb {
+/// The image that a [`TranDb`] starts. It is a type of its own, because an `Image` cannot restrict its ports.
+#[derive(Debug, Clone)]
+pub struct TranDbImage(TranDb);
+
+impl Image for TranDbImage {
     fn name(&self) -> &'static str {
         "trandb"
     }
@@ -86,15 +109,15 @@ impl Image for TranDb {
         let variables = [
             ("TRANDB_TESTING", Some("true")),
             ("TRANDB_LOG_FORMAT", Some("json")),
-            ("TRANDB_TESTING_FAULTS", self.faults.as_deref()),
-            ("TRANDB_LOAD", self.load.as_ref().map(|_| LOAD_PATH)),
+            ("TRANDB_TESTING_FAULTS", self.0.faults.as_deref()),
+            ("TRANDB_LOAD", self.0.load.as_ref().map(|_| LOAD_PATH)),
         ];
         let variables = variables.into_iter();
         variables.filter_map(|(name, value)| Some((name, value?)))
     }
 
     fn copy_to_sources(&self) -> impl IntoIterator<Item = &CopyToContainer> {
-        &self.load
+        &self.0.load
     }
 
     fn expose_ports(&self) -> &[ContainerPort] {
@@ -104,16 +127,25 @@ impl Image for TranDb {
 
 /// The ways to reach the server of a running container.
 pub trait TranDbContainer {
-    /// Returns the server's URL, such as `http://localhost:32768`.
+    /// Returns the server's URL, such as `http://127.0.0.1:32768`.
     fn url(&self) -> impl Future<Output = Result<String, TestcontainersError>> + Send;
 
     /// Returns a new client with the default settings.
     fn client(&self) -> impl Future<Output = Result<Client, TestcontainersError>> + Send;
 }
 
-impl TranDbContainer for ContainerAsync<TranDb> {
+impl TranDbContainer for ContainerAsync<TranDbImage> {
     async fn url(&self) -> Result<String, TestcontainersError> {
-        let host = self.get_host().await?;
+        let mut host = self.get_host().await?.to_string();
+        if !self.image().0.is_on_all_interfaces {
+            if !["localhost", LOOPBACK].contains(&host.as_str()) {
+                return Err(TestcontainersError::other(format!(
+                    "Docker's ports are at {host}, but the server's is only on loopback: \
+                     start it with `TranDb::on_all_interfaces`"
+                )));
+            }
+            LOOPBACK.clone_into(&mut host);
+        }
         let port = self.get_host_port_ipv4(PORT).await?;
         Ok(format!("http://{host}:{port}"))
     }
