@@ -41,8 +41,8 @@ def main() -> int:
         environment = {"HOME": name, "PATH": f"{tools}/kubernetes/bin:{tools}/dns/bin:{os.environ['PATH']}"}
         inside = Path(__file__).resolve().with_name("inside.py")
         code = run_isolated([sys.executable, "-Bu", inside, tools / "cni", output], folder, environment)
-    verdict = subprocess.call([arguments.checker, "--model=kv", output / "history.jsonl"])
-    return code or verdict
+    verdicts = [subprocess.call([arguments.checker, "--model=kv", history]) for history in output.glob("*.jsonl")]
+    return code or int(not verdicts or any(verdicts))
 
 
 sys.exit(main())

@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import sandbox
+from adoption import Adoption
 from kubernetes import Kubernetes
 from load import Load
 from procedures import Procedures
@@ -14,6 +15,8 @@ def main(cni_plugins: Path, output: Path) -> None:
     sandbox.furnish()
     kubernetes = Kubernetes(cni_plugins, output)
     try:
+        with (output / "adoption.jsonl").open("w") as history:
+            Adoption(Load(history)).run()
         with (output / "history.jsonl").open("w") as history:
             Procedures(kubernetes, Load(history)).run()
     finally:

@@ -5,14 +5,14 @@ import random
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
 from typing import TextIO
 
-from client import Client
+from client import PlainClient
 from commands import wait_until
 
 CLIENTS = 4
@@ -42,9 +42,10 @@ class Load:
         self._succeeded = [0] * CLIENTS
 
     @contextmanager
-    def running(self, ip: str) -> Iterator[None]:
+    def running(self, connect: Callable[[], PlainClient]) -> Iterator[None]:
+        self._stopping.clear()
         with ThreadPoolExecutor(CLIENTS) as pool:
-            clients = [pool.submit(self._run_client, index, Client(ip)) for index in range(CLIENTS)]
+            clients = [pool.submit(self._run_client, index, connect()) for index in range(CLIENTS)]
             try:
                 yield
             finally:
@@ -64,14 +65,13 @@ class Load:
         """Returns the keys that no client will write again."""
         return range(min(self._succeeded) // OPERATIONS_PER_KEY)
 
-    def read(self, ip: str, keys: range) -> None:
+    def read(self, client: PlainClient, keys: range) -> None:
         """Adds a read of each key to the history."""
-        client = Client(ip)
         for key in keys:
             failure = self._send(client, key, None)
             assert not failure, failure
 
-    def _run_client(self, index: int, client: Client) -> None:
+    def _run_client(self, index: int, client: PlainClient) -> None:
         draw = random.Random(index)
         waiting_since = None
         while not self._stopping.wait(PAUSE_SECONDS):
@@ -86,7 +86,7 @@ class Load:
                     self._tally.longest_stall = max(self._tally.longest_stall, time.monotonic() - waiting_since)
                     self._succeeded[index], waiting_since = operation, None
 
-    def _send(self, client: Client, key: int, value: str | None) -> str | None:
+    def _send(self, client: PlainClient, key: int, value: str | None) -> str | None:
         """Writes `value`, or reads without one. Returns the cause of a failure."""
         function = "put" if value else "get"
         call = {"process": next(self._processes), "f": function, "key": str(key)}

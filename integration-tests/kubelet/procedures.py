@@ -11,7 +11,7 @@ from commands import error_of, wait_until
 from inputs import IMAGE, PREVIOUS_CHART, PREVIOUS_IMAGE
 from kubernetes import Kubernetes, ctr
 from load import Load, Tally
-from release import BACKUP, NODES, SECURE, WAIT, Release
+from release import BACKUP, SECURE, WAIT, Release
 
 
 class Procedures:
@@ -22,7 +22,7 @@ class Procedures:
 
     def run(self) -> None:
         perform(self.install_previous_release)
-        with self._load.running(self._release.service_ip()):
+        with self._load.running(lambda: Client(self._release.service_ip())):
             self._perform_under_load(self.upgrade)
             self._perform_under_load(self.roll_back)
             self._perform_under_load(self.upgrade_with_broken_pod)
@@ -36,7 +36,7 @@ class Procedures:
             self._perform_under_load(self.enlarge_volumes)
             self._perform_under_load(self.kill_all_nodes)
             self._perform_under_load(self.back_up)
-        self._load.read(self._release.service_ip(), self._load.finished_keys())
+        self._load.read(Client(self._release.service_ip()), self._load.finished_keys())
         self._kubernetes.start_dns(caches=False)
         perform(self.remove_release)
         perform(self.restore_with_tls)
@@ -53,11 +53,11 @@ class Procedures:
 
     def upgrade(self) -> None:
         self._release.upgrade(f"image={IMAGE},env.TRANDB_HOLD_VERSION=true")
-        self._check_pods(IMAGE)
+        self._release.check_pods(IMAGE)
 
     def roll_back(self) -> None:
         self._release.helm("rollback", *WAIT)
-        self._check_pods(PREVIOUS_IMAGE)
+        self._release.check_pods(PREVIOUS_IMAGE)
 
     def upgrade_with_broken_pod(self) -> None:
         release = self._release
@@ -74,12 +74,12 @@ class Procedures:
         release.upgrade(f"image={IMAGE},updateStrategy=OnDelete,drainDelaySeconds=5,adminPod=true", waits=False)
         release.replace_pods("trandb-1")
         release.upgrade("updateStrategy=RollingUpdate")
-        self._check_pods(IMAGE)
+        self._release.check_pods(IMAGE)
 
     def restart_and_reshard(self) -> None:
         before = {pod.ip for pod in self._release.pods()}
         self._release.upgrade("shards=2,partitions={tenant/*/,jobs/}")
-        self._check_pods(IMAGE)
+        self._release.check_pods(IMAGE)
         assert before.isdisjoint(pod.ip for pod in self._release.pods())
         self._wait_for_cluster(nodes=3)
 
@@ -109,7 +109,7 @@ class Procedures:
         assert [pod.container_id for pod in release.pods()] == before
 
     def kill_all_nodes(self) -> None:
-        self._check_pods(IMAGE)
+        self._release.check_pods(IMAGE)
         before = self._node_ids()
         for pod in self._release.pods():
             ctr("tasks", "kill", "--signal=SIGKILL", pod.container_id)
@@ -140,28 +140,18 @@ class Procedures:
         assert all("trandb_group_has_leader" in Client(pod.ip).call("GET", "/metrics")[1] for pod in release.pods())
         assert not release.trandb("export")
         release.trandb("restore", "-", stdin=self._backup)
-        self._load.read(ip, self._backed_up_keys)
+        self._load.read(Client(ip), self._backed_up_keys)
 
     def restore_and_turn_on_peer_tls(self) -> None:
         release = Release("plain")
-        release.install(f"image={IMAGE},drainDelaySeconds=0")
+        release.install(f"image={IMAGE},drainDelaySeconds=0,allowPlainPeers=true")
         release.trandb("restore", "-", pod="trandb-0", stdin=self._backup)
-        release.upgrade("tls.peerSecret=peer", waits=False)
-        release.replace_pods(NODES)
+        release.upgrade("tls.peerSecret=peer")
+        release.upgrade("allowPlainPeers=false")
         assert entries(release.trandb("export", pod="trandb-0")) == entries(self._release.trandb("export"))
 
     def _perform_under_load(self, procedure: Callable[[], None]) -> Tally:
-        perform(procedure, end="")
-        tally = self._load.take_tally()
-        causes = "".join(f"\n    {count} {cause}" for cause, count in tally.failures.most_common())
-        counts = f"{tally.requests:6} requests, {tally.failures.total():4} failed"
-        print(f"{counts}, longest stall {tally.longest_stall:5.2f} s{causes}")
-        return tally
-
-    def _check_pods(self, image: str) -> None:
-        states = [(pod.image, pod.is_ready, pod.restarts) for pod in self._release.pods()]
-        assert states == [(image, True, 0)] * 3, states
-        assert "unknown setting" not in self._release.kubectl("logs", "trandb-0")
+        return perform_under_load(procedure, self._load)
 
     def _cluster(self) -> Any:
         status, body = Client(self._release.service_ip()).call("GET", "/cluster")
@@ -188,6 +178,15 @@ def perform(procedure: Callable[[], None], end: str = "\n") -> None:
     began = time.monotonic()
     procedure()
     print(f"{time.monotonic() - began:4.0f} s", end=end)
+
+
+def perform_under_load(procedure: Callable[[], None], load: Load) -> Tally:
+    perform(procedure, end="")
+    tally = load.take_tally()
+    causes = "".join(f"\n    {count} {cause}" for cause, count in tally.failures.most_common())
+    counts = f"{tally.requests:6} requests, {tally.failures.total():4} failed"
+    print(f"{counts}, longest stall {tally.longest_stall:5.2f} s{causes}")
+    return tally
 
 
 def entries(export: str) -> dict[str, str]:

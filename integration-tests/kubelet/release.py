@@ -62,6 +62,11 @@ class Release:
         """Returns the pods of the nodes, in their order."""
         return [Pod(item) for item in json.loads(self.kubectl("get", "pods", NODES, "--output=json"))["items"]]
 
+    def check_pods(self, image: str) -> None:
+        states = [(pod.image, pod.is_ready, pod.restarts) for pod in self.pods()]
+        assert states == [(image, True, 0)] * 3, states
+        assert "unknown setting" not in self.kubectl("logs", "trandb-0")
+
     def replace_pods(self, selector: str) -> None:
         """Deletes pods, and waits for their successors. kubectl's own wait can hang when a pod's name exists again."""
         count = len(self.pods())

@@ -56,6 +56,7 @@ def helm(*arguments, **values):
 
 def render(release="trandb", **values):
     """Returns the objects of a release in the namespace `shop`, by KIND/NAME."""
+    values = {"credentialsSecret": "credentials"} | values
     output = helm("template", release, "--namespace", "shop", "--kube-version", VERSIONS[0], **values)
     return {f"{found['kind']}/{found['metadata']['name']}": found for found in yaml.safe_load_all(output) if found}
 

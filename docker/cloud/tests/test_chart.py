@@ -6,7 +6,20 @@ from typing import Any
 import pytest
 from kubernetes_validate import validate
 
-from .chart import ALL_OPTIONS, CHART, ROLLBACK_HOOK, SECURE, VERSIONS, WORKLOADS, HelmError, helm, pod_template, render
+from .chart import (
+    ALL_OPTIONS,
+    BACKUP,
+    CHART,
+    ROLLBACK_HOOK,
+    SECURE,
+    TLS,
+    VERSIONS,
+    WORKLOADS,
+    HelmError,
+    helm,
+    pod_template,
+    render,
+)
 
 
 @pytest.fixture(scope="module")
@@ -119,9 +132,52 @@ def test_names_of_peers_are_checked_on_request() -> None:
     assert dict(variables(**ALL_OPTIONS))["TRANDB_PEER_TLS_NAME"] == "peer.trandb.shop.internal"
 
 
+def secret_files(workload: dict[str, Any]) -> dict[str, str]:
+    """Returns the source of each variable's file, as SECRET/KEY."""
+    pod = pod_template(workload)["spec"]
+    (volume,) = (volume for volume in pod["volumes"] if volume["name"] == "secrets")
+    secrets = [source["secret"] for source in volume["projected"]["sources"]]
+    paths = {f"/secrets/{item['path']}": f"{it['name']}/{item['key']}" for it in secrets for item in it["items"]}
+    entries = (pod.get("initContainers") or pod["containers"])[0]["env"]
+    return {entry["name"]: paths[entry["value"]] for entry in entries if entry.get("value") in paths}
+
+
+def test_both_ports_need_a_secret_by_default() -> None:
+    assert secret_files(render()["StatefulSet/trandb"]) == {
+        "TRANDB_ADMIN_TOKEN_FILE": "credentials/admin-token",
+        "TRANDB_PEER_SECRET_FILE": "credentials/peer-secret",
+    }
+    assert not {"TRANDB_INSECURE", "TRANDB_ALLOW_PLAIN_PEERS"} & dict(variables()).keys()
+
+
+@pytest.mark.parametrize("insecure", [False, True])
+def test_jobs_and_monitor_have_the_admin_token(*, insecure: bool) -> None:
+    objects = render(**BACKUP, shards=2, adminPod=True, serviceMonitor={"enabled": True}, insecure=insecure)
+    for name in WORKLOADS[1:]:
+        assert secret_files(objects[name]) == {"TRANDB_TOKEN_FILE": "credentials/admin-token"}
+    (endpoint,) = objects["ServiceMonitor/trandb"]["spec"]["endpoints"]
+    assert endpoint["authorization"] == {"credentials": {"name": "credentials", "key": "admin-token"}}
+
+
+def test_clients_with_certificates_need_no_token() -> None:
+    assert "TRANDB_ADMIN_TOKEN_FILE" not in dict(variables(tls=TLS))
+
+
+def test_insecure_nodes_keep_the_peer_secret() -> None:
+    found = variables(insecure=True, env={"TRANDB_ALLOWED_HOSTS": "db.example"})
+    assert [value for name, value in found if name == "TRANDB_ALLOWED_HOSTS"] == ["db.example"]
+    assert {"TRANDB_INSECURE", "TRANDB_PEER_SECRET_FILE"} <= dict(found).keys()
+    assert "TRANDB_ADMIN_TOKEN_FILE" not in dict(found)
+
+
+def test_own_credentials_need_no_generated_secret() -> None:
+    assert "Secret/trandb-credentials" not in render(**SECURE, credentialsSecret="")
+
+
 def test_values_of_first_chart_suffice() -> None:
     """`helm upgrade --reuse-values` renders without the values that were added since."""
-    added = dict.fromkeys(["startupMinutes", "updateStrategy", "ipv6", "adminPod"]) | {"tls": {"peerName": None}}
+    added = dict.fromkeys(["startupMinutes", "updateStrategy", "ipv6", "adminPod", "insecure", "allowPlainPeers"])
+    added |= {"tls": {"peerName": None}}
     assert render(**added, serviceMonitor={"enabled": True, "job": None}) == render(serviceMonitor={"enabled": True})
 
 
@@ -152,6 +208,7 @@ def test_scaling_restarts_no_pod():
     ("values", "message"),
     [
         ({"image": ""}, "image is missing"),
+        ({"credentialsSecret": ""}, "name it in credentialsSecret"),
         ({"nodes": 2}, "nodes"),
         ({"replicas": 5}, "replicas"),
         ({"replicasPerShard": 5}, "each replica needs a node"),

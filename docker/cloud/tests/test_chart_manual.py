@@ -91,7 +91,7 @@ def test_chart_accepts_the_documented_values() -> None:
     for chart, flags in commands:
         assert CHART.parents[2] / chart == CHART
         values = ",".join(re.findall(r"--set (\S+)", flags))
-        helm("template", "trandb", "--kube-version", VERSIONS[0], "--set", values)
+        helm("template", "trandb", "--kube-version", VERSIONS[0], "--set", values, credentialsSecret="credentials")
 
 
 @pytest.mark.parametrize("hook", [SHRINK_HOOK, ROLLBACK_HOOK])
@@ -99,7 +99,7 @@ def test_hooks_can_be_switched_off(hook: str) -> None:
     assert hook not in render(shrinkHook={"enabled": False})
 
 
-def test_nodes_hold_no_client_credentials() -> None:
+def test_nodes_with_own_tokens_hold_no_client_credentials() -> None:
     (volume,) = pod_template(render(**SECURE)["StatefulSet/trandb"])["spec"]["volumes"]
     secrets = [source["secret"] for source in volume["projected"]["sources"]]
     assert {f"{secret['name']}/{item['key']}" for secret in secrets for item in secret["items"]} == {

@@ -1,5 +1,6 @@
 """Installs and upgrades the chart at a real API server. There is no kubelet, so no pod runs."""
 
+import base64
 import json
 import os
 import socket
@@ -7,11 +8,12 @@ import subprocess
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack
+from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from .chart import ALL_OPTIONS, WORKLOADS, HelmError, helm, pod_template, render
+from .chart import ALL_OPTIONS, SECURE, WORKLOADS, HelmError, helm, pod_template, render
 from .waiting import wait_until
 
 
@@ -70,6 +72,21 @@ class Release:
     def upgrade(self, *flags, **values):
         helm("upgrade", "trandb", "--namespace", self.namespace, *flags, **values)
 
+    def helm(self, command: str, *arguments: str) -> None:
+        subprocess.run(["helm", command, "trandb", "--namespace", self.namespace, *arguments], check=True)
+
+    def credentials(self) -> dict[str, bytes]:
+        data = json.loads(self.kubectl("get", "secret/trandb-credentials", "--output", "json"))["data"]
+        return {key: base64.b64decode(value) for key, value in data.items()}
+
+    def create_pod(self, *without: str) -> None:
+        """Creates the highest pod as the controller would, but without some variables."""
+        pod = self.spec()["template"]["spec"]
+        pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})
+        (server,) = pod["containers"]
+        server["env"] = [entry for entry in server["env"] if entry["name"] not in without]
+        self.create("Pod", "trandb-2", pod)
+
     def spec(self, name="statefulset/trandb"):
         return json.loads(self.kubectl("get", name, "--output", "json"))["spec"]
 
@@ -99,6 +116,63 @@ def test_pods_meet_restricted_standard():
         pod = pod_template(objects[name])["spec"]
         pod["volumes"].append({"name": "data", "persistentVolumeClaim": {"claimName": "data"}})
         release.create("Pod", name.split("/")[1], pod)
+
+
+def test_secrets_are_generated_once() -> None:
+    release = Release()
+    first = release.credentials()
+    values = {*first.values(), *Release().credentials().values()}
+    assert [len(value) for value in values] == [43] * 4
+    release.upgrade(nodes=4)
+    assert release.credentials() == first
+    # The third revision does not have the Secret.
+    release.upgrade(**SECURE, nodes=4)
+    release.helm("rollback", "1", "--no-hooks")
+    assert release.credentials() == first
+    release.helm("uninstall")
+    release.upgrade("--install")
+    assert release.credentials() == first
+
+
+def test_open_pods_adopt_secrets_in_two_upgrades() -> None:
+    release = Release(credentialsSecret="none")
+    release.create_pod("TRANDB_ADMIN_TOKEN_FILE", "TRANDB_PEER_SECRET_FILE")
+    with pytest.raises(HelmError, match="--set allowPlainPeers=true,insecure=true,"):
+        release.upgrade()
+    release.upgrade(allowPlainPeers=True, insecure=True)
+    # The first upgrade has not replaced the pod yet.
+    with pytest.raises(HelmError, match="--set allowPlainPeers=true,"):
+        release.upgrade()
+    release.kubectl("delete", "pod/trandb-2")
+    release.create_pod()
+    release.upgrade()
+
+
+def test_pods_with_own_credentials_need_one_upgrade() -> None:
+    release = Release(**SECURE)
+    release.create_pod()
+    release.upgrade(**SECURE, image="new")
+
+
+@pytest.mark.parametrize(("before", "after"), [({}, SECURE), (SECURE, {"tokensSecret": "tokens"})])
+def test_other_peer_credentials_need_plain_peers_first(before: dict[str, Any], after: dict[str, Any]) -> None:
+    release = Release(**before)
+    release.create_pod()
+    with pytest.raises(HelmError, match="delete all pods together"):
+        release.upgrade(**after, allowPlainPeers=True)
+    release.upgrade(**after, updateStrategy="OnDelete")
+    release.upgrade(**before, allowPlainPeers=True)
+    release.kubectl("delete", "pod/trandb-2")
+    release.create_pod()
+    release.upgrade(**after, allowPlainPeers=True)
+
+
+def test_lost_secret_is_not_replaced_under_running_pods() -> None:
+    release = Release()
+    release.create_pod()
+    release.kubectl("delete", "secret/trandb-credentials")
+    with pytest.raises(HelmError, match="trandb-credentials is gone"):
+        release.upgrade()
 
 
 def test_pods_stay_until_hook_succeeds():

@@ -67,6 +67,15 @@ networkPolicy:
   # Entries of a policy's `from` that may reach the client port. Empty admits all.
   clients: []
 
+# Name of an existing Secret with the keys `admin-token` and `peer-secret`, each of at least 16 random characters.
+# If empty, the chart generates the Secret FULLNAME-credentials, which `helm template` cannot do.
+# `tokensSecret` or `tls.clientSecret` replaces the token, and `tls.peerSecret` replaces the peer secret.
+credentialsSecret: ""
+# Whether the nodes do without that token, and serve every client under any host name.
+insecure: false
+# Whether the nodes also accept peers without the secret or TLS, so that a running cluster can adopt or change either.
+allowPlainPeers: false
+
 # Names of existing Secrets with the keys tls.crt, tls.key and ca.crt.
 tls:
   # HTTPS for clients. The certificate names FULLNAME.NAMESPACE.svc, *.FULLNAME-nodes.NAMESPACE.svc.cluster.local,
@@ -84,8 +93,8 @@ tls:
 # and `metrics-token` (for the ServiceMonitor).
 tokensSecret: ""
 
-# Adds the Deployment FULLNAME-admin, whose pod has the credentials of the jobs. With TLS or tokens, `kubectl exec`
-# runs `trandb` commands there, such as a restore.
+# Adds the Deployment FULLNAME-admin, whose pod has the credentials of the jobs. With TLS or `tokensSecret`,
+# `kubectl exec` runs `trandb` commands there, such as a restore.
 adminPod: false
 
 # The hook that changes the replicas, and moves all data off the pods that an upgrade or a rollback deletes.
@@ -98,7 +107,8 @@ shrinkHook:
 backup:
   enabled: false
   schedule: "17 */6 * * *"
-  # The upload's $DESTINATION, such as s3://bucket/trandb. Set the expiry on the bucket.
+  # The upload's $DESTINATION, such as s3://bucket/trandb. The chart deletes nothing there.
+  # A bucket that expires objects by age also deletes the newest backup, once the uploads have stopped.
   destination: ""
   # An existing account that may write to the destination.
   serviceAccountName: ""

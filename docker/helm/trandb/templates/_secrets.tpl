@@ -1,3 +1,17 @@
+{{- define "trandb.credentialsSecret" -}}
+{{ .Values.credentialsSecret | default (print (include "trandb.name" .) "-credentials") }}
+{{- end }}
+
+{{/* The name of the Secret with the admin token. Empty if the clients have other credentials. */}}
+{{- define "trandb.adminTokenSecret" -}}
+{{ if not (or .Values.tokensSecret .Values.tls.clientSecret) }}{{ include "trandb.credentialsSecret" . }}{{ end }}
+{{- end }}
+
+{{/* The name of the Secret with the peer secret. Empty if the nodes have certificates. */}}
+{{- define "trandb.peerSecretSecret" -}}
+{{ if not .Values.tls.peerSecret }}{{ include "trandb.credentialsSecret" . }}{{ end }}
+{{- end }}
+
 {{/* Each table maps a variable to the Secret and the key of its file. Rows without a Secret are skipped. */}}
 
 {{- define "trandb.serverSecrets" -}}
@@ -8,13 +22,18 @@ TRANDB_PEER_TLS_CERT: {secret: {{ quote .Values.tls.peerSecret }}, key: tls.crt}
 TRANDB_PEER_TLS_KEY: {secret: {{ quote .Values.tls.peerSecret }}, key: tls.key}
 TRANDB_PEER_TLS_CA: {secret: {{ quote .Values.tls.peerSecret }}, key: ca.crt}
 TRANDB_TOKENS: {secret: {{ quote .Values.tokensSecret }}, key: tokens}
+TRANDB_PEER_SECRET_FILE: {secret: {{ include "trandb.peerSecretSecret" . | quote }}, key: peer-secret}
+{{- if not .Values.insecure }}
+TRANDB_ADMIN_TOKEN_FILE: {secret: {{ include "trandb.adminTokenSecret" . | quote }}, key: admin-token}
+{{- end }}
 {{- end }}
 
+{{/* Jobs have the token even with `insecure`: a rollback runs them against the nodes of a later revision. */}}
 {{- define "trandb.commandSecrets" -}}
 TRANDB_CA_CERT: {secret: {{ quote .Values.tls.serverSecret }}, key: ca.crt}
 TRANDB_CLIENT_CERT: {secret: {{ quote .Values.tls.clientSecret }}, key: tls.crt}
 TRANDB_CLIENT_KEY: {secret: {{ quote .Values.tls.clientSecret }}, key: tls.key}
-TRANDB_TOKEN_FILE: {secret: {{ quote .Values.tokensSecret }}, key: admin-token}
+TRANDB_TOKEN_FILE: {secret: {{ .Values.tokensSecret | default (include "trandb.adminTokenSecret" .) | quote }}, key: admin-token}
 {{- end }}
 
 {{/* The entries of `env` for a table. */}}

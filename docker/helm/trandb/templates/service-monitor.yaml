@@ -18,6 +18,10 @@ spec:
       authorization:
         credentials: {name: {{ quote . }}, key: metrics-token}
       {{- end }}
+      {{- with include "trandb.adminTokenSecret" . }}
+      authorization:
+        credentials: {name: {{ quote . }}, key: admin-token}
+      {{- end }}
       {{- with .Values.tls.serverSecret }}
       tlsConfig:
         serverName: {{ include "trandb.host" $ }}

@@ -97,7 +97,15 @@ spec:
             - name: TRANDB_PEER_TLS_NAME
               value: {{ quote . }}
             {{- end }}
-            {{- range $variable, $value := .Values.env }}
+            {{- if .Values.allowPlainPeers }}
+            - name: TRANDB_ALLOW_PLAIN_PEERS
+              value: "true"
+            {{- end }}
+            {{- $env := .Values.env | default dict }}
+            {{- if .Values.insecure }}
+            {{- $env = merge (dict) $env (dict "TRANDB_INSECURE" true "TRANDB_ALLOWED_HOSTS" "*") }}
+            {{- end }}
+            {{- range $variable, $value := $env }}
             - name: {{ quote $variable }}
               {{- /* Helm would write a large number with an exponent. */}}
               value: {{ kindIs "float64" $value | ternary (toJson $value) $value | quote }}
