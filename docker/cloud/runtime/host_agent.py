@@ -4,7 +4,7 @@
 trandb-host prepare           attach and mount the volume, and fetch the secret files
 trandb-host refresh           grow the file system with its volume, and fetch the secret files
 trandb-host report            send the node's metrics to CloudWatch
-trandb-host backup [--now]    store a backup in S3, if one is due and the database has keys
+trandb-host backup [--now]    store a backup in S3, if one is due and the database has keys, and delete old backups
 trandb-host trandb ARGUMENTS  run the trandb command as an administrator
 """
 
@@ -54,10 +54,12 @@ class Host:
     data_directory: str
     secret: str
     secret_files: list[str]
+    generated_secrets: dict[str, str]
     secrets_directory: str
     metric_namespace: str
     bucket: str
     backup_every_hours: int
+    backup_keep_days: int
 
     def aws(self, *arguments: str) -> list[str]:
         return ["aws", "--region", self.region, "--output", "json", *arguments]
@@ -106,6 +108,9 @@ class Host:
 
     # Secrets.
 
+    def read_secret(self, arn: str) -> str:
+        return str(json.loads(run(*self.aws("secretsmanager", "get-secret-value", "--secret-id", arn)))["SecretString"])
+
     def fetch_secrets(self) -> None:
         """Replaces the files that have changed. An incomplete secret changes none."""
         directory = Path(self.secrets_directory)
@@ -113,12 +118,10 @@ class Host:
         directory.parent.mkdir(mode=0o700, exist_ok=True)
         directory.mkdir(exist_ok=True)
         directory.chmod(0o755)
-        if not self.secret:
-            return
-        response = json.loads(run(*self.aws("secretsmanager", "get-secret-value", "--secret-id", self.secret)))
+        files = {name: self.read_secret(arn).encode() for name, arn in self.generated_secrets.items()}
         try:
-            secret = json.loads(response["SecretString"])
-            files = {name: secret[name].encode() for name in self.secret_files}
+            secret = json.loads(self.read_secret(self.secret)) if self.secret else {}
+            files |= {name: secret[name].encode() for name in self.secret_files}
         except (AttributeError, KeyError, TypeError, ValueError):
             raise HostError(f"the secret must be a JSON object with the strings {self.secret_files}") from None
         for name, content in files.items():
@@ -179,18 +182,22 @@ class Host:
 
     # Backups.
 
+    def list_backups(self, *options: str) -> list[str]:
+        found = run(*self.aws("s3api", "list-objects-v2", "--bucket", self.bucket, "--prefix", "trandb-2", *options))
+        return [entry["Key"] for entry in json.loads(found or "{}").get("Contents", [])]
+
     def is_backup_due(self) -> bool:
         # The slack covers the jitter of the timers.
         since = datetime.now(timezone.utc) - timedelta(hours=self.backup_every_hours, minutes=-5)
-        options = ["--bucket", self.bucket, "--prefix", "trandb-2", "--start-after", since.strftime(BACKUP_NAME)]
-        return not json.loads(run(*self.aws("s3api", "list-objects-v2", *options)) or "{}").get("Contents")
+        return not self.list_backups("--start-after", since.strftime(BACKUP_NAME))
 
     def backup(self) -> None:
         """Streams a backup to S3. The upload sees the end of its input only if the backup is complete."""
         # A cluster that has lost its data must raise the alarm while its backups still exist.
         if not run(*self.trandb("list", "--limit", "1", "--long")):
             raise HostError("no backup was stored: the database is empty")
-        target = f"s3://{self.bucket}/{datetime.now(timezone.utc).strftime(BACKUP_NAME)}"
+        began = datetime.now(timezone.utc)
+        target = f"s3://{self.bucket}/{began.strftime(BACKUP_NAME)}"
         download = self.trandb("backup", "-")
         # An upload has at most 10,000 parts, so their size depends on an estimate.
         size = str(shutil.disk_usage(self.data_directory).total)
@@ -206,6 +213,17 @@ class Host:
             raise HostError(f"the upload to {target} has failed: see the error above")
         self.publish([self.datum("BackupStored", 1)])
         print(target)
+        self.delete_backups(before=began - timedelta(days=self.backup_keep_days))
+
+    def delete_backups(self, before: datetime) -> None:
+        """Deletes the backups that began before a time. Files with other names stay."""
+        for name in self.list_backups():
+            try:
+                began = datetime.strptime(name, BACKUP_NAME).replace(tzinfo=timezone.utc)
+            except ValueError:
+                continue
+            if began < before:
+                run(*self.aws("s3api", "delete-object", "--bucket", self.bucket, "--key", name))
 
 
 def main(host: Host, arguments: list[str]) -> None:

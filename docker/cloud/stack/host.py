@@ -94,9 +94,11 @@ class Host(Construct):
         allow(["s3:GetObject"], shared.host_agent.bucket.arn_for_objects(shared.host_agent.s3_object_key))
         allow(["s3:ListBucket"], shared.backups.bucket_arn)
         allow(["s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"], shared.backups.arn_for_objects("*"))
+        # Without s3:DeleteObjectVersion, a deleted backup can still be recovered.
+        allow(["s3:DeleteObject"], shared.backups.arn_for_objects("trandb-*"))
         allow(["cloudwatch:PutMetricData"], "*", StringEquals={"cloudwatch:namespace": METRIC_NAMESPACE})
-        if shared.settings.secret:
-            allow(["secretsmanager:GetSecretValue"], shared.settings.secret)
+        for secret in filter(None, [shared.settings.secret, *shared.generated_secrets.values()]):
+            allow(["secretsmanager:GetSecretValue"], secret)
 
         # The agent of ECS.
         cluster = shared.cluster.cluster_arn

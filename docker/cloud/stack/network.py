@@ -9,7 +9,7 @@ from constructs import Construct
 
 from .settings import CLIENT_PORT, PEER_PORT, ZONES, Settings
 
-# The services that hosts call, besides S3 and, with a secret, Secrets Manager.
+# The services that hosts call, besides S3.
 ENDPOINTS = [
     "ec2",
     "ecr.api",
@@ -19,6 +19,7 @@ ENDPOINTS = [
     "ecs-telemetry",
     "logs",
     "monitoring",
+    "secretsmanager",
     "ssm",
     "ssmmessages",
 ]
@@ -67,7 +68,7 @@ class Network(Construct):
         vpc.add_gateway_endpoint("s3", service=ec2.GatewayVpcEndpointAwsService.S3)
         group = ec2.SecurityGroup(self, "Endpoints", vpc=vpc, allow_all_outbound=False)
         group.add_ingress_rule(ec2.Peer.ipv4(settings.cidr), ec2.Port.HTTPS, "The VPC")
-        for service in ENDPOINTS + (["secretsmanager"] if settings.secret else []):
+        for service in ENDPOINTS:
             vpc.add_interface_endpoint(
                 service,
                 service=ec2.InterfaceVpcEndpointAwsService(service),

@@ -167,5 +167,7 @@ def environment(settings: Settings, name: str, zone: str) -> dict[str, str]:
         "TRANDB_DATA_DIR": "/data",
         "TRANDB_FSYNC": settings.fsync,
         **secret_files.variables(secret_files.of_server(settings)),
+        **({"TRANDB_INSECURE": "true", "TRANDB_ALLOWED_HOSTS": "*"} if settings.insecure else {}),
+        **({"TRANDB_ALLOW_PLAIN_PEERS": "true"} if settings.allow_plain_peers else {}),
         **settings.environment,
     }

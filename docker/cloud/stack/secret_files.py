@@ -1,8 +1,10 @@
-"""The files of TLS and tokens, by the variable that names each. A file's name is its key in the secret."""
+"""The secret files, by the variable that names each. Unless a file is generated, its name is its key in the secret."""
 
 from .settings import Settings
 
 CONTAINER_DIRECTORY = "/secrets"
+ADMIN_TOKEN = "admin-token"
+PEER_SECRET = "peer-secret"
 
 
 def of_server(settings: Settings) -> dict[str, str]:
@@ -19,6 +21,10 @@ def of_server(settings: Settings) -> dict[str, str]:
         files["TRANDB_TLS_CLIENT_CA"] = "ca.pem"
     if settings.tokens:
         files["TRANDB_TOKENS"] = "tokens"
+    if settings.generates_token and not settings.insecure:
+        files["TRANDB_ADMIN_TOKEN_FILE"] = ADMIN_TOKEN
+    if settings.generates_peer_secret:
+        files["TRANDB_PEER_SECRET_FILE"] = PEER_SECRET
     return files
 
 
@@ -28,8 +34,8 @@ def of_command(settings: Settings) -> dict[str, str]:
         files["TRANDB_CA_CERT"] = "ca.pem"
     if settings.tls == "mutual":
         files |= {"TRANDB_CLIENT_CERT": "client.pem", "TRANDB_CLIENT_KEY": "client.key"}
-    if settings.tokens:
-        files["TRANDB_TOKEN_FILE"] = "admin-token"
+    if settings.tokens or settings.generates_token:
+        files["TRANDB_TOKEN_FILE"] = ADMIN_TOKEN
     return files
 
 

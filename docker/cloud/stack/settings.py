@@ -84,6 +84,8 @@ class Settings:
     tls: str = "off"
     tokens: bool = False
     secret: str = ""
+    insecure: bool = False
+    allow_plain_peers: bool = False
     wait_for_nodes: bool = True
     environment: dict[str, str] = field(default_factory=dict)
 
@@ -124,6 +126,7 @@ class Settings:
         needs_secret = self.tls != "off" or self.tokens
         require(self.secret or not needs_secret, "tls and tokens need files: set secret")
         require(needs_secret or not self.secret, "secret has no effect: set tls or tokens")
+        require(self.generates_token or not self.insecure, "insecure has no effect with tokens or mutual tls")
         self._check_network()
 
     def _check_network(self) -> None:
@@ -142,6 +145,14 @@ class Settings:
     @property
     def domain(self) -> str:
         return f"{self.name}.internal"
+
+    @property
+    def generates_token(self) -> bool:
+        return not self.tokens and self.tls != "mutual"
+
+    @property
+    def generates_peer_secret(self) -> bool:
+        return self.tls == "off"
 
     @property
     def node_names(self) -> list[str]:

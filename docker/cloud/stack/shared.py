@@ -10,10 +10,12 @@ from aws_cdk import aws_lambda as lambda_
 from aws_cdk import aws_logs as logs
 from aws_cdk import aws_s3 as s3
 from aws_cdk import aws_s3_assets as s3_assets
+from aws_cdk import aws_secretsmanager as secretsmanager
 from constructs import Construct
 
 from .image import REPOSITORY, image_asset
 from .network import Network
+from .secret_files import ADMIN_TOKEN, PEER_SECRET
 from .settings import ECR_IMAGE, Settings
 
 RUNTIME = REPOSITORY / "docker" / "cloud" / "runtime"
@@ -32,6 +34,12 @@ class Shared(Construct):
         self.execution_role = iam.Role(self, "ExecutionRole", assumed_by=tasks)
         # The server calls no AWS service, so this role has no permissions.
         self.task_role = iam.Role(self, "TaskRole", assumed_by=tasks)
+        # The ARNs by the names of their files.
+        self.generated_secrets: dict[str, str] = {}
+        if settings.generates_token:
+            self.generated_secrets[ADMIN_TOKEN] = self._generate_secret("AdminToken")
+        if settings.generates_peer_secret:
+            self.generated_secrets[PEER_SECRET] = self._generate_secret("PeerSecret")
         self.backups = s3.Bucket(
             self,
             "Backups",
@@ -41,8 +49,9 @@ class Shared(Construct):
             # An overwritten or deleted backup can be recovered for a week.
             versioned=True,
             lifecycle_rules=[
+                # An expiration would also delete the newest backup. The hosts delete the old ones instead.
                 s3.LifecycleRule(
-                    expiration=Duration.days(settings.backup_keep_days),
+                    expired_object_delete_marker=True,
                     noncurrent_version_expiration=Duration.days(7),
                     abort_incomplete_multipart_upload_after=Duration.days(1),
                 )
@@ -69,6 +78,11 @@ class Shared(Construct):
         )
         self.logs.grant_write(function)
         return function
+
+    def _generate_secret(self, name: str) -> str:
+        """Returns the ARN of a random secret. A change of the generator's options would change its value."""
+        generator = secretsmanager.SecretStringGenerator(exclude_punctuation=True, password_length=43)
+        return str(secretsmanager.Secret(self, name, generate_secret_string=generator).secret_arn)
 
     def _image(self) -> ecs.ContainerImage:
         if uri := re.fullmatch(ECR_IMAGE, self.settings.image):

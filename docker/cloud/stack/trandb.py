@@ -10,6 +10,7 @@ from .alarms import Alarms
 from .drain import Drain
 from .node import Node
 from .rollout import Rollout
+from .secret_files import ADMIN_TOKEN, PEER_SECRET
 from .settings import Settings
 from .shared import Shared
 
@@ -24,7 +25,7 @@ class TranDb(Stack):
         rollout = Rollout(self, shared)
 
         fixed = {key: json.dumps(getattr(settings, key)) for key in FIXED}
-        first = rollout.step(self, "Fixed", Settings=fixed)
+        first = rollout.step(self, "Fixed", Settings=fixed, Enforces=json.dumps(enforced_secrets(settings)))
         shared.network.node.add_dependency(first)
         if regions := settings.required_regions:
             shared.network.node.add_dependency(rollout.step(self, "Region", Regions=regions))
@@ -57,6 +58,8 @@ class TranDb(Stack):
             "LogGroup": shared.logs.log_group_name,
             "AlarmTopic": alarms.topic.topic_arn,
         }
+        if settings.generates_token:
+            outputs["AdminToken"] = shared.generated_secrets[ADMIN_TOKEN]
         for name, value in outputs.items():
             CfnOutput(self, name, value=value)
 
@@ -65,3 +68,13 @@ class TranDb(Stack):
         hardware = ecs.AmiHardwareType.ARM if settings.architecture == "arm64" else ecs.AmiHardwareType.STANDARD
         latest = ecs.EcsOptimizedImage.amazon_linux2023(hardware).get_image(self).image_id
         return str(rollout.step(self, "Ami", Latest=latest).ref)
+
+
+def enforced_secrets(settings: Settings) -> dict[str, str]:
+    """Returns the generated secrets that the nodes require, each with the setting that makes it optional."""
+    enforced = {}
+    if settings.generates_token and not settings.insecure:
+        enforced[ADMIN_TOKEN] = "insecure"
+    if settings.generates_peer_secret and not settings.allow_plain_peers:
+        enforced[PEER_SECRET] = "allow_plain_peers"
+    return enforced

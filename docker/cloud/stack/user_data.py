@@ -86,9 +86,11 @@ def agent_config(shared: Shared, name: str, volume_id: str) -> dict[str, object]
         "volume": volume_id,
         "data_directory": DATA_DIRECTORY,
         "secret": settings.secret,
-        "secret_files": sorted({*server_files.values(), *command_files.values()}),
+        "secret_files": sorted({*server_files.values(), *command_files.values()} - shared.generated_secrets.keys()),
+        "generated_secrets": shared.generated_secrets,
         "secrets_directory": SECRETS_DIRECTORY,
         "metric_namespace": METRIC_NAMESPACE,
         "bucket": shared.backups.bucket_name,
         "backup_every_hours": settings.backup_every_hours,
+        "backup_keep_days": settings.backup_keep_days,
     }

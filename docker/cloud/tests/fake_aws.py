@@ -19,14 +19,17 @@ def main(account, arguments):
             (account / Path(target).name).write_bytes(content)
         case ["s3api", "list-objects-v2", *_]:
             names = [path.name for path in account.glob(f"{option('--prefix')}*")]
-            if found := [{"Key": name} for name in names if name > option("--start-after")]:
+            start = option("--start-after") if "--start-after" in arguments else ""
+            if found := [{"Key": name} for name in names if name > start]:
                 print(json.dumps({"Contents": found}))
+        case ["s3api", "delete-object", *_]:
+            (account / option("--key")).unlink()
         case ["cloudwatch", "put-metric-data", *_]:
             with (account / "metrics").open("a") as metrics:
                 for datum in json.loads(option("--metric-data")):
                     print(json.dumps(datum | {"Namespace": option("--namespace")}), file=metrics)
         case ["secretsmanager", "get-secret-value", *_]:
-            print(json.dumps({"SecretString": (account / "secret").read_text()}))
+            print(json.dumps({"SecretString": (account / option("--secret-id")).read_text()}))
         case _:
             sys.exit(f"refused: {arguments}")
 

@@ -52,12 +52,48 @@ def test_incomplete_secret_changes_nothing(host, tmp_path):
         (tmp_path / "secret").write_text(json.dumps(files))
         host.fetch_secrets()
 
-    host.secret, host.secret_files = "secret", ["a", "b"]
+    host.secret, host.secret_files, host.generated_secrets = "secret", ["a", "b"], {}
     fetch(a="1", b="1")
     fetch(a="2", b="1", unused="1")
     with pytest.raises(HostError, match="must be a JSON object"):
         fetch(a="3")
     assert {path.name: path.read_text() for path in Path(host.secrets_directory).iterdir()} == {"a": "2", "b": "1"}
+
+
+def test_generated_secrets_become_the_files_of_the_task(host: Host, tmp_path: Path) -> None:
+    for arn in host.generated_secrets.values():
+        (tmp_path / arn).write_text(arn)
+    host.fetch_secrets()
+    (container,) = synthesize().one("TaskDefinition", "n1")["ContainerDefinitions"]
+    paths = {entry["Name"]: entry["Value"] for entry in container["Environment"]} | host.command_environment
+    for variable, secret in (("ADMIN_TOKEN", "AdminToken"), ("TOKEN", "AdminToken"), ("PEER_SECRET", "PeerSecret")):
+        file = Path(host.secrets_directory, Path(paths[f"TRANDB_{variable}_FILE"]).relative_to("/secrets"))
+        assert file.read_text() == synthesize().id("Secret", f"Shared{secret}")
+
+
+def old_backup(folder: Path, days: int) -> Path:
+    path = folder / (datetime.now(UTC) - timedelta(days=days)).strftime(host_agent.BACKUP_NAME)
+    path.touch()
+    return path
+
+
+def test_stored_backup_deletes_only_old_backups(host: Host, tmp_path: Path) -> None:
+    host.trandb = lambda *_: ["echo", "whole"]
+    old, recent, foreign = old_backup(tmp_path, 31), old_backup(tmp_path, 29), tmp_path / "trandb-2020-audit.backup"
+    foreign.touch()
+    host.backup()
+    assert [path.exists() for path in (old, recent, foreign)] == [False, True, True]
+    assert len([*tmp_path.glob("*.backup")]) == 3
+
+
+@pytest.mark.parametrize("failing", ["list", "backup", "s3"])
+def test_failed_backup_deletes_none(host: Host, tmp_path: Path, failing: str) -> None:
+    aws, newest = host.aws, old_backup(tmp_path, 400)
+    host.trandb = lambda verb, *_: ["false"] if verb == failing else ["echo", "whole"]
+    host.aws = lambda service, *more: ["false"] if service == failing else aws(service, *more)
+    with pytest.raises(HostError):
+        host_agent.main(host, ["backup"])
+    assert newest.exists()
 
 
 def test_cut_off_backup_is_not_stored(host, tmp_path):
@@ -144,6 +180,7 @@ def test_file_system_follows_its_volume(host: Host, monkeypatch: pytest.MonkeyPa
     run = Mock()
     monkeypatch.setattr(host_agent, "run", run)
     monkeypatch.setattr(Path, "is_mount", lambda path: path == Path(host.data_directory).parent)
+    monkeypatch.setattr(host, "fetch_secrets", Mock())
     host_agent.main(host, ["refresh"])
     run.assert_called_once_with("resize2fs", host.device.resolve())
 
@@ -162,4 +199,5 @@ def test_command_runs_in_the_container(host: Host, monkeypatch: pytest.MonkeyPat
     host_agent.main(host, ["trandb", "restore", "-"])
     # Without `--interactive` a restore would get no input.
     options = ["--interactive", "--env=TRANDB_ENDPOINT=http://n1.trandb.internal:8080"]
+    options.append("--env=TRANDB_TOKEN_FILE=/secrets/admin-token")
     execute.assert_called_once_with("docker", ["docker", "exec", *options, "container", "/trandb", "restore", "-"])

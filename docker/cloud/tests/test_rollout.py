@@ -106,6 +106,13 @@ def test_refused_change_can_roll_back():
     assert send("Update", "Fixed", four, OldResourceProperties=six, PhysicalResourceId=id)["Status"] == "SUCCESS"
 
 
+def test_only_an_update_refuses_new_secrets() -> None:
+    old = {"Settings": {}}
+    new = old | {"Enforces": '{"peer-secret": "allow_plain_peers"}'}
+    assert send("Create", "Fixed", new)["Status"] == "SUCCESS"
+    assert "allow_plain_peers = true" in send("Update", "Fixed", new, OldResourceProperties=old)["Reason"]
+
+
 @pytest.mark.parametrize(
     ("key", "value", "status"),
     [("shards", "16", "SUCCESS"), ("shards", "12", "FAILED"), ("shards", "2", "FAILED"), ("zones", "8", "FAILED")],

@@ -10,6 +10,8 @@ from stack.node import loading_steps
 from stack.rollout import STEP_MINUTES
 from stack.settings import Settings, SettingsError
 
+from .template import SECURE
+
 
 def test_file_lists_all_defaults():
     lines = re.findall(r"^# (\w+ = .*)", (Path(__file__).parents[1] / "settings.toml").read_text(), re.MULTILINE)
@@ -35,6 +37,7 @@ def test_size_selects_instance_type():
         ("name = 'my db'", "name must be"),
         ("image = 'trandb:1'", "image in ECR"),
         ("tokens = true", "set secret"),
+        (f"insecure = true\ntokens = true\nsecret = '{SECURE['secret']}'", "insecure has no effect"),
         ("client_cidrs = ['10.0.0.1']", "a network looks like"),
         ("client_cidrs = ['0.0.0.0/0']", "admits everything"),
         ("vpc = 'vpc-1'", "three different zones"),

@@ -34,7 +34,7 @@ SUPPRESSIONS = [
     (r"IAM5.*:autoScalingGroup:\*", "Drain/Role", "The groups depend on the function. A condition names their tag."),
     (r"IAM5\[Resource::\*", "Host/Role", "The agents' own connections, and metrics in one namespace."),
     (r"IAM5.*:instance/\*", "(Host|Rollout)/Role", "The ids of instances change. A condition names their tag."),
-    (r"IAM5.*Backups\w+\.Arn>/\*", "Host/Role", "Each backup has a new name. Hosts cannot delete any."),
+    (r"IAM5.*Backups\w+\.Arn>/(trandb-)?\*", "Host/Role", "Each backup has a new name. Hosts delete no version."),
 ]
 
 
@@ -93,10 +93,11 @@ def test_cfn_lint_passes(default, custom):
 
 
 def test_cdk_nag_findings_are_argued(default, custom):
-    for template in (default, custom):
+    rotation = ("SMG4", "(AdminToken|PeerSecret)", "A rotation would lock out the clients, or split the cluster.")
+    for template, suppressions in ((default, [*SUPPRESSIONS, rotation]), (custom, SUPPRESSIONS)):
         violations = AwsSolutionsChecks().validate_scope(template.stack).violations
         findings = {f"{rule.rule_name} {at.construct_path}" for rule in violations for at in rule.violating_resources}
-        for rule, path, _ in SUPPRESSIONS:
+        for rule, path, _ in suppressions:
             accepted = {found for found in findings if re.match(rf"AwsSolutions-{rule}\]? .*/{path}(/|$)", found)}
             assert accepted, f"the suppression of {rule} at {path} is unused"
             findings -= accepted
@@ -189,11 +190,10 @@ def test_data_is_encrypted_and_retained(default):
     default.assertions.all_resources("AWS::S3::Bucket", kept | {"Properties": {"BucketEncryption": Match.any_value()}})
 
 
-def test_backups_and_logs_expire(default):
+def test_logs_expire_but_no_current_backup_does(default):
     assert all("/etc/systemd/system/trandb-backup.timer" in default.host_files(node) for node in NODES)
-    default.assertions.has_resource_properties(
-        "AWS::S3::Bucket", {"LifecycleConfiguration": {"Rules": [{"ExpirationInDays": 30}]}}
-    )
+    (rule,) = default.one("Bucket")["LifecycleConfiguration"]["Rules"]
+    assert not {"ExpirationInDays", "ExpirationDate"} & rule.keys()
     default.assertions.all_resources_properties("AWS::Logs::LogGroup", {"RetentionInDays": 30})
 
 
@@ -218,7 +218,8 @@ def test_roles_have_least_privilege(default):
     assert default.id("Role", "SharedTaskRole") not in json.dumps(default.all("IAM::Policy"))
     host = json.dumps(default.one("Role", "n1"))
     assert [volume for volume in default.ids("Volume") if volume in host] == [default.id("Volume", "n1")]
-    assert not re.search("Delete|Detach|secretsmanager", host)
+    assert re.findall(r"\w+:(?:Delete|Detach)\w*|secretsmanager:(?!GetSecretValue)", host) == ["s3:DeleteObject"]
+    assert all(secret in host for secret in default.ids("Secret"))
 
 
 def test_existing_network_is_reused(custom):

@@ -1,10 +1,12 @@
 """The effects of settings on the stack. The snapshot covers only their defaults."""
 
 import json
+from typing import Any
 
 import pytest
 
-from stack.node import loading_steps
+from runtime.rollout.steps import check_secrets
+from stack.node import environment, loading_steps
 from stack.settings import Settings
 
 from .template import IMAGE, SECURE, Synthesized, synthesize
@@ -74,8 +76,7 @@ def test_servers_get_the_settings(shop: Synthesized, variable: str, value: str) 
 
 
 def test_backups_expire_as_set(shop: Synthesized) -> None:
-    (rule,) = shop.one("Bucket")["LifecycleConfiguration"]["Rules"]
-    assert rule["ExpirationInDays"] == 90
+    assert shop.agent_config("n1")["backup_keep_days"] == 90
 
 
 def test_backups_are_taken_as_set(shop: Synthesized) -> None:
@@ -100,6 +101,37 @@ def test_hosts_may_read_the_secret(shop: Synthesized) -> None:
     for node in NODES:
         (policy,) = shop.one("Role", node)["Policies"]
         assert allowed | {"Resource": SECURE["secret"]} in policy["PolicyDocument"]["Statement"]
+
+
+def test_own_credentials_replace_the_generated_ones(shop: Synthesized) -> None:
+    assert not shop.ids("Secret")
+
+
+@pytest.mark.parametrize(
+    ("settings", "variables"),
+    [
+        ({}, {"ADMIN_TOKEN_FILE", "PEER_SECRET_FILE"}),
+        ({"insecure": True}, {"INSECURE", "ALLOWED_HOSTS", "PEER_SECRET_FILE"}),
+        ({"allow_plain_peers": True}, {"ADMIN_TOKEN_FILE", "PEER_SECRET_FILE", "ALLOW_PLAIN_PEERS"}),
+        (SECURE | {"tls": "on", "tokens": False}, {"ADMIN_TOKEN_FILE"}),
+        (SECURE | {"tls": "off"}, {"PEER_SECRET_FILE"}),
+        (SECURE | {"tokens": False}, set()),
+    ],
+)
+def test_generated_secrets_protect_the_other_ports(settings: dict[str, Any], variables: set[str]) -> None:
+    names = {name.removeprefix("TRANDB_") for name in environment(Settings(**settings), "n1", "a")}
+    of_access = {"ADMIN_TOKEN_FILE", "PEER_SECRET_FILE", "INSECURE", "ALLOWED_HOSTS", "ALLOW_PLAIN_PEERS"}
+    assert names & of_access == variables
+
+
+def test_stack_without_secrets_adopts_them_in_two_deployments(shop: Synthesized) -> None:
+    without: dict[str, str] = {}
+    optional, required = synthesize(insecure=True, allow_plain_peers=True).one("Fixed"), synthesize().one("Fixed")
+    with pytest.raises(ValueError, match="deploy with insecure = true and allow_plain_peers = true,"):
+        check_secrets(without, required)
+    # The refusal's rollback, both deployments, and a stack with its own credentials.
+    for old, new in ((required, without), (without, optional), (optional, required), (without, shop.one("Fixed"))):
+        check_secrets(old, new)
 
 
 def test_command_has_the_administrators_token(shop: Synthesized) -> None:

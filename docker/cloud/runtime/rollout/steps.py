@@ -1,6 +1,7 @@
 """The Lambda function behind the stack's custom resources. A failed step rolls the deployment back.
 
-Fixed       refuses a change of the settings that are fixed. It also lets a failed first deployment be repeated.
+Fixed       refuses a change of the settings that are fixed, and secrets that the running nodes lack. It also lets a
+            failed first deployment be repeated.
 Region      refuses an image or a secret that the hosts cannot reach.
 Ami         keeps the first AMI that it is given.
 Members     changes the number of replicas, and moves the data off the nodes that the deployment deletes.
@@ -54,6 +55,7 @@ def run_step(event: Json, deadline: float) -> None:
     match event["ResourceType"]:
         case "Custom::Fixed":
             check_fixed(json.loads(physical_id(event)), new["Settings"])
+            check_secrets(old, new)
         case "Custom::Region":
             check_regions(new["Regions"])
         case "Custom::Members":
@@ -117,6 +119,16 @@ def check_fixed(first: Json, settings: Json) -> None:
             check_doubled(int(value), int(wanted))
         elif wanted != value:
             raise ValueError(f"{key} is fixed at {value}: to change it, restore a backup into a new stack")
+
+
+def check_secrets(old: Json, new: Json) -> None:
+    """A stack without the property has generated no secrets, so neither its nodes nor its clients have them."""
+    if "Enforces" not in old and (enforced := json.loads(new.get("Enforces", "{}"))):
+        remedy = " and ".join(f"{setting} = true" for setting in enforced.values())
+        raise ValueError(
+            f"updated nodes would refuse the others or the clients, which have no {' or '.join(enforced)} yet: "
+            f"deploy with {remedy}, and later without, as CHANGELOG.md describes"
+        )
 
 
 def check_doubled(first: int, shards: int) -> None:

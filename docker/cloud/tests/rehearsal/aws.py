@@ -2,6 +2,7 @@
 
 import json
 import re
+import secrets
 import subprocess
 import time
 from functools import partial
@@ -28,7 +29,7 @@ class Aws:
         self.targets = set()
         self.template = None
         if credentials:
-            (directory / "secret").write_text(
+            (directory / SECURE["secret"]).write_text(
                 json.dumps({path.name: path.read_text() for path in credentials.iterdir()})
             )
         # A synthesis under load would add to the clients' waits.
@@ -38,10 +39,16 @@ class Aws:
             )
             for size in ((3, 3, 4), (5, 3, 4), (5, 5, 8), (3, 3, 8))
         }
+        first = self.templates[3, 3, 4]
+        for generated in first.ids("Secret"):
+            (directory / generated).write_text(secrets.token_hex())
+        outputs = first.json["Outputs"]
+        token = credentials / "admin-token" if credentials else directory / text(outputs["AdminToken"]["Value"])
+        self.token = token.read_text().strip()
 
     def deploy(self, count, replicas=3, shards=4):
         old, self.template = self.template, self.templates[count, replicas, shards]
-        self.client = Client(self.template.one("TargetGroup")["Port"], files=self.credentials)
+        self.client = Client(self.template.one("TargetGroup")["Port"], self.credentials, self.token)
         if old:
             kept = old.resources.keys() & self.template.resources.keys()
             changed = [
@@ -153,9 +160,9 @@ class Aws:
     def _prepare(self, host):
         """Sets a host up, and returns the container of its task."""
         agent = self.agents[host] = host_agent.Host(**self.template.agent_config(node(host)))
-        secrets = str(self.directory / host / "secrets")
-        paths = {agent.data_directory: self.network.volume(agent.volume), agent.secrets_directory: secrets}
-        agent.data_directory, agent.secrets_directory = str(self.directory), secrets
+        files = str(self.directory / host / "secrets")
+        paths = {agent.data_directory: self.network.volume(agent.volume), agent.secrets_directory: files}
+        agent.data_directory, agent.secrets_directory = str(self.directory), files
         agent.aws = partial(fake_aws.command, self.directory)
         # Other rehearsals may use the same Docker.
         agent.container_label += self.network.name

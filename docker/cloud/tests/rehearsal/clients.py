@@ -16,14 +16,14 @@ WRITES_AFTER_PHASE = 100
 
 
 class Client:
-    """A client that sends each request on a new connection. `files` is the directory of its credentials."""
+    """A client that sends each request on a new connection. `files` is the directory of its certificates."""
 
-    def __init__(self, port, files=None):
-        self.port, self.context, self.headers = port, None, {}
+    def __init__(self, port, files=None, token=None):
+        self.port, self.context = port, None
+        self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         if files:
             self.context = ssl.create_default_context(cafile=files / "ca.pem")
             self.context.load_cert_chain(files / "client.pem", files / "client.key")
-            self.headers = {"Authorization": f"Bearer {(files / 'admin-token').read_text().strip()}"}
 
     def send(self, host, path, method="GET", body=None):
         """Returns the body of a response with the status 200, and otherwise None."""

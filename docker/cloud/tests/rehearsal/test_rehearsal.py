@@ -50,11 +50,11 @@ def replicas(platform):
 
 
 def check_access_is_enforced(platform, credentials):
-    without_token, without_certificate = (Client(platform.client.port, credentials) for _ in range(2))
-    without_token.headers = {}
-    without_certificate.context = ssl.create_default_context(cafile=credentials / "ca.pem")
-    for client in (without_token, without_certificate):
-        assert client.send(min(platform.nodes), "/cluster") is None
+    assert Client(platform.client.port, credentials).send(min(platform.nodes), "/cluster") is None
+    if credentials:
+        without_certificate = Client(platform.client.port, credentials, platform.token)
+        without_certificate.context = ssl.create_default_context(cafile=credentials / "ca.pem")
+        assert without_certificate.send(min(platform.nodes), "/cluster") is None
 
 
 def contents(platform):
@@ -62,14 +62,13 @@ def contents(platform):
     return {line["key"]: line.get("text") or base64.b64decode(line["value"]).decode() for line in lines}
 
 
-@pytest.mark.parametrize("access", ["plain", "secure"])
+@pytest.mark.parametrize("access", ["default", "secure"])
 def test_acknowledged_writes_survive(access, network, tmp_path, capsys):
     credentials = create_credentials(tmp_path / "credentials", Aws.certificate_names) if access == "secure" else None
     platform = Aws(network, tmp_path, credentials)
     platform.deploy(3)
     founders = members(platform)
-    if credentials:
-        check_access_is_enforced(platform, credentials)
+    check_access_is_enforced(platform, credentials)
     with Load(platform) as load:
         with load.phase("no change"):
             pass

@@ -309,6 +309,26 @@ NetworkVpcs3950B4C5B:
     VpcEndpointType: Gateway
     VpcId: {Ref: NetworkVpc7FB7348F}
   Type: AWS::EC2::VPCEndpoint
+NetworkVpcsecretsmanagerCABAD4C6:
+  DependsOn: [Fixed]
+  Properties:
+    PrivateDnsEnabled: true
+    SecurityGroupIds:
+    - Fn::GetAtt: [NetworkEndpointsF8B8492F, GroupId]
+    ServiceName:
+      Fn::Join:
+      - ''
+      - - com.amazonaws.
+        - {Ref: 'AWS::Region'}
+        - .secretsmanager
+    SubnetIds:
+    - {Ref: NetworkVpcPrivateSubnet1Subnet6DD86AE6}
+    - {Ref: NetworkVpcPrivateSubnet2Subnet1BDBE877}
+    Tags:
+    - {Key: Name, Value: trandb/Network/Vpc}
+    VpcEndpointType: Interface
+    VpcId: {Ref: NetworkVpc7FB7348F}
+  Type: AWS::EC2::VPCEndpoint
 NetworkVpcssm0C8B68EE:
   DependsOn: [Fixed]
   Properties:

@@ -81,11 +81,24 @@ n2HostRoleB322DB0D:
             - ''
             - - Fn::GetAtt: [SharedBackups04FD67D0, Arn]
               - /*
+        - Action: s3:DeleteObject
+          Effect: Allow
+          Resource:
+            Fn::Join:
+            - ''
+            - - Fn::GetAtt: [SharedBackups04FD67D0, Arn]
+              - /trandb-*
         - Action: cloudwatch:PutMetricData
           Condition:
             StringEquals: {'cloudwatch:namespace': TranDB}
           Effect: Allow
           Resource: '*'
+        - Action: secretsmanager:GetSecretValue
+          Effect: Allow
+          Resource: {Ref: SharedAdminTokenBA6788DA}
+        - Action: secretsmanager:GetSecretValue
+          Effect: Allow
+          Resource: {Ref: SharedPeerSecretF1CF64C5}
         - Action: ['ecs:RegisterContainerInstance', 'ecs:DeregisterContainerInstance']
           Effect: Allow
           Resource:
@@ -147,7 +160,8 @@ n2HostTemplate81BBD20A:
                     "cluster": "trandb",
                     "container_label": "trandb.node=n2.trandb.internal",
                     "command_environment": {
-                      "TRANDB_ENDPOINT": "http://n2.trandb.internal:8080"
+                      "TRANDB_ENDPOINT": "http://n2.trandb.internal:8080",
+                      "TRANDB_TOKEN_FILE": "/secrets/admin-token"
                     },
                     "volume": "
             - {Ref: n2HostVolume655D76F3}
@@ -156,13 +170,24 @@ n2HostTemplate81BBD20A:
                     "data_directory": "/var/lib/trandb/data",
                     "secret": "",
                     "secret_files": [],
+                    "generated_secrets": {
+                      "admin-token": "
+            - {Ref: SharedAdminTokenBA6788DA}
+            - |-
+              ",
+                      "peer-secret": "
+            - {Ref: SharedPeerSecretF1CF64C5}
+            - |-
+              "
+                    },
                     "secrets_directory": "/run/trandb/secrets",
                     "metric_namespace": "TranDB",
                     "bucket": "
             - {Ref: SharedBackups04FD67D0}
             - |-
               ",
-                    "backup_every_hours": 6
+                    "backup_every_hours": 6,
+                    "backup_keep_days": 30
                   }
               - path: /etc/ecs/ecs.config
                 permissions: '0644'
@@ -345,6 +370,8 @@ n2Task1F33878D:
       - {Name: TRANDB_REPLICAS, Value: '3'}
       - {Name: TRANDB_DATA_DIR, Value: /data}
       - {Name: TRANDB_FSYNC, Value: always}
+      - {Name: TRANDB_ADMIN_TOKEN_FILE, Value: /secrets/admin-token}
+      - {Name: TRANDB_PEER_SECRET_FILE, Value: /secrets/peer-secret}
       - Name: AWS_REGION
         Value: {Ref: 'AWS::Region'}
       Essential: true

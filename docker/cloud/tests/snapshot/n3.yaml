@@ -81,11 +81,24 @@ n3HostRole7FC4FC50:
             - ''
             - - Fn::GetAtt: [SharedBackups04FD67D0, Arn]
               - /*
+        - Action: s3:DeleteObject
+          Effect: Allow
+          Resource:
+            Fn::Join:
+            - ''
+            - - Fn::GetAtt: [SharedBackups04FD67D0, Arn]
+              - /trandb-*
         - Action: cloudwatch:PutMetricData
           Condition:
             StringEquals: {'cloudwatch:namespace': TranDB}
           Effect: Allow
           Resource: '*'
+        - Action: secretsmanager:GetSecretValue
+          Effect: Allow
+          Resource: {Ref: SharedAdminTokenBA6788DA}
+        - Action: secretsmanager:GetSecretValue
+          Effect: Allow
+          Resource: {Ref: SharedPeerSecretF1CF64C5}
         - Action: ['ecs:RegisterContainerInstance', 'ecs:DeregisterContainerInstance']
           Effect: Allow
           Resource:
@@ -147,7 +160,8 @@ n3HostTemplateBE1F9157:
                     "cluster": "trandb",
                     "container_label": "trandb.node=n3.trandb.internal",
                     "command_environment": {
-                      "TRANDB_ENDPOINT": "http://n3.trandb.internal:8080"
+                      "TRANDB_ENDPOINT": "http://n3.trandb.internal:8080",
+                      "TRANDB_TOKEN_FILE": "/secrets/admin-token"
                     },
                     "volume": "
             - {Ref: n3HostVolumeA4C9CFA0}
@@ -156,13 +170,24 @@ n3HostTemplateBE1F9157:
                     "data_directory": "/var/lib/trandb/data",
                     "secret": "",
                     "secret_files": [],
+                    "generated_secrets": {
+                      "admin-token": "
+            - {Ref: SharedAdminTokenBA6788DA}
+            - |-
+              ",
+                      "peer-secret": "
+            - {Ref: SharedPeerSecretF1CF64C5}
+            - |-
+              "
+                    },
                     "secrets_directory": "/run/trandb/secrets",
                     "metric_namespace": "TranDB",
                     "bucket": "
             - {Ref: SharedBackups04FD67D0}
             - |-
               ",
-                    "backup_every_hours": 6
+                    "backup_every_hours": 6,
+                    "backup_keep_days": 30
                   }
               - path: /etc/ecs/ecs.config
                 permissions: '0644'
@@ -345,6 +370,8 @@ n3Task264A22C0:
       - {Name: TRANDB_REPLICAS, Value: '3'}
       - {Name: TRANDB_DATA_DIR, Value: /data}
       - {Name: TRANDB_FSYNC, Value: always}
+      - {Name: TRANDB_ADMIN_TOKEN_FILE, Value: /secrets/admin-token}
+      - {Name: TRANDB_PEER_SECRET_FILE, Value: /secrets/peer-secret}
       - Name: AWS_REGION
         Value: {Ref: 'AWS::Region'}
       Essential: true

@@ -1,5 +1,7 @@
 Description: A TranDB cluster
 Outputs:
+  AdminToken:
+    Value: {Ref: SharedAdminTokenBA6788DA}
   AlarmTopic:
     Value: {Ref: AlarmsTopic3A2DFEBA}
   BackupBucket:
@@ -37,6 +39,7 @@ Resources:
   Fixed:
     DeletionPolicy: Delete
     Properties:
+      Enforces: '{"admin-token": "insecure", "peer-secret": "allow_plain_peers"}'
       ServiceTimeout: '960'
       ServiceToken:
         Fn::GetAtt: [RolloutFunctionCFD0C0C1, Arn]
@@ -57,7 +60,7 @@ Resources:
       NetworkVpcPrivateSubnet1RouteTableAssociation327CA62F, NetworkVpcPrivateSubnet1Subnet6DD86AE6, NetworkVpcPrivateSubnet2RouteTableC48862D1,
       NetworkVpcPrivateSubnet2RouteTableAssociation89A2F1E8, NetworkVpcPrivateSubnet2Subnet1BDBE877, NetworkVpcPrivateSubnet3RouteTable7FC52A8D,
       NetworkVpcPrivateSubnet3RouteTableAssociation616B0E34, NetworkVpcPrivateSubnet3Subnet8ABFAF5C, NetworkVpc7FB7348F, NetworkVpcs3950B4C5B,
-      NetworkVpcssm0C8B68EE, NetworkVpcssmmessages20D9FC5A]
+      NetworkVpcsecretsmanagerCABAD4C6, NetworkVpcssm0C8B68EE, NetworkVpcssmmessages20D9FC5A]
     Properties:
       Host: n1.trandb.internal
       Names: [n1, n2, n3]
@@ -174,6 +177,12 @@ Resources:
       Shards: '0'
     Type: Custom::Shards
     UpdateReplacePolicy: Delete
+  SharedAdminTokenBA6788DA:
+    DeletionPolicy: Delete
+    Properties:
+      GenerateSecretString: {ExcludePunctuation: true, PasswordLength: 43}
+    Type: AWS::SecretsManager::Secret
+    UpdateReplacePolicy: Delete
   SharedBackups04FD67D0:
     DeletionPolicy: RetainExceptOnCreate
     Properties:
@@ -183,7 +192,7 @@ Resources:
       LifecycleConfiguration:
         Rules:
         - AbortIncompleteMultipartUpload: {DaysAfterInitiation: 1}
-          ExpirationInDays: 30
+          ExpiredObjectDeleteMarker: true
           NoncurrentVersionExpiration: {NoncurrentDays: 7}
           Status: Enabled
       PublicAccessBlockConfiguration: {BlockPublicAcls: true, BlockPublicPolicy: true, IgnorePublicAcls: true, RestrictPublicBuckets: true}
@@ -250,6 +259,12 @@ Resources:
     Properties: {RetentionInDays: 30}
     Type: AWS::Logs::LogGroup
     UpdateReplacePolicy: Retain
+  SharedPeerSecretF1CF64C5:
+    DeletionPolicy: Delete
+    Properties:
+      GenerateSecretString: {ExcludePunctuation: true, PasswordLength: 43}
+    Type: AWS::SecretsManager::Secret
+    UpdateReplacePolicy: Delete
   SharedTaskRole0258A34E:
     Properties:
       AssumeRolePolicyDocument:
