@@ -110,8 +110,8 @@ class Servers:
         return process
 
     def start(self, *flags):
-        address = self.address()
-        return Node(self.spawn(BINARIES / "trandb-server", "--listen", address, *flags), address)
+        address, storage = self.address(), [] if "--data-dir" in flags else ["--in-memory"]
+        return Node(self.spawn(BINARIES / "trandb-server", "--listen", address, *storage, *flags), address)
 
     def restart(self, node):
         """Starts a killed node again, with its flags."""
@@ -122,6 +122,14 @@ class Servers:
         node = self.start(*flags)
         node.wait_until_ready()
         return node
+
+    def cluster_of_one(self, name: str, *flags: str) -> Node:
+        """Founds a cluster with one shard from the directory of a single server."""
+        storage = ["--data-dir", self.folder / "founder", "--shards", "1"]
+        single = self.single(*storage)
+        single.process.terminate()
+        single.process.wait()
+        return self.single(*storage, "--name", name, "--peer-listen", self.address(), "--bootstrap-expect", "1", *flags)
 
     def cluster(self, *flags, shards=4, on_disk=False):
         """Starts n1, n2 and n3 in three zones."""

@@ -19,7 +19,7 @@ def test_one_responding_endpoint_is_enough(servers):
 
 
 def test_bundle_has_logs_without_data(servers, capfd):
-    node = servers.single("--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1", "--log", "debug", "--slow-log", "0s")
+    node = servers.cluster_of_one("n1", "--log", "debug", "--slow-log", "0s")
     node.put("private-key", b"private-value")
     path = servers.folder / "bundle.tar.gz"
     node.doctor("--bundle", path)

@@ -162,7 +162,7 @@ def test_transaction_in_doubt_is_found(servers, page):
 
 def test_page_fits_a_phone(servers, page):
     name = "<b>" + "n" * 50
-    node = servers.single("--name", name, "--zone", name, "--peer-listen", servers.address(), "--bootstrap-expect", "1")
+    node = servers.cluster_of_one(name, "--zone", name)
     node.put("k" * 1024, b"v" * 5000)
     page.set_viewport_size({"width": 320, "height": 640})
     page.goto(node.url)

@@ -118,8 +118,7 @@ def test_other_nodes_are_linked(servers, page):
 
 @pytest.mark.parametrize(("state", "sentence"), [("dead", "does not respond"), ("left", "has shut down")])
 def test_state_of_a_node_has_one_word(servers, page, state, sentence):
-    alone = ["--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1"]
-    node = servers.single("--shards", "1", *alone)
+    node = servers.cluster_of_one("n1")
     status = json.loads(http("GET", f"{node.url}/cluster")[1])
     status["removed"] = [status["members"][0] | {"node": 98, "name": "n3"}]
     status["members"].append(status["members"][0] | {"node": 99, "name": "n2", "state": state})
@@ -135,8 +134,7 @@ def test_state_of_a_node_has_one_word(servers, page, state, sentence):
 
 
 def test_lag_includes_only_followers_that_respond(servers, page):
-    alone = ["--name", "n1", "--peer-listen", servers.address(), "--bootstrap-expect", "1"]
-    node = servers.single("--shards", "1", *alone)
+    node = servers.cluster_of_one("n1")
     status = json.loads(http("GET", f"{node.url}/cluster")[1])
     follower = status["members"][0] | {"node": 99, "name": "follower"}
     status["members"].append(follower)

@@ -43,6 +43,10 @@ class Site:
         flags = ["--tokens", str(folder / "tokens"), "--allowed-hosts", _HOSTS]
         self.server = stack.enter_context(TestServer(*flags, program=BINARIES / "trandb-server"))
         self.db = self.server.client(token=self.token, timeout=_TIMEOUT_SECONDS)
+        self.database: str = self.db.cluster()["database"]
+        self.other_server = stack.enter_context(TestServer(*flags, program=BINARIES / "trandb-server"))
+        """The server of an unrelated database."""
+        self.other_db = self.other_server.client(token=self.token, timeout=_TIMEOUT_SECONDS)
 
     def _issue(self, name: str, *options: str, issuer: str | None = None) -> None:
         key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", f"{name}.key"]
@@ -75,13 +79,19 @@ class Trial:
         attempt_timeout: int = ATTEMPT_SECONDS,
         retries: int = 1,
         ca: str = "root",
+        knows_database: bool = False,
     ) -> list[Result]:
-        """Makes `calls` with a new client. `ca` names the certificate to trust."""
+        """Makes `calls` with a new client. `ca` names the certificate to trust.
+
+        Without `knows_database`, a first write that may have arrived stays with its proxy: no cluster names that proxy.
+        """
         variables = {
             "TRANDB_ENDPOINT": ",".join(endpoints),
             "TRANDB_TOKEN_FILE": self.token_file.name,
             "LD_PRELOAD": str(self.site.folder / "resolver.so"),
         }
+        if knows_database:
+            variables["TRANDB_DATABASE"] = self.site.database
         if endpoints[0].startswith("https:"):
             variables["TRANDB_CA_CERT"] = str(self.site.folder / f"{ca}.pem")
         return run_calls(self.caller, calls, self.site.folder, variables, Limits(timeout, attempt_timeout, retries))

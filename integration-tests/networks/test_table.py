@@ -34,6 +34,10 @@ def refusing(trial: Trial) -> str:
     return f"http://127.0.0.1:{proxy.open_refusing_port(trial.stack)}"
 
 
+def other_database(trial: Trial) -> str:
+    return trial.site.other_server.url
+
+
 def dead(trial: Trial) -> str:
     return f"http://127.0.0.1:{proxy.open_dead_port(trial.stack)}"
 
@@ -61,6 +65,12 @@ def unready_slow_and_dead_address(trial: Trial) -> str:
     trial.proxy(proxy.keeping(shard_unavailable), address=("127.0.0.4", port))
     trial.proxy(silent, address=("127.0.0.3", port))
     return f"http://four.invalid:{proxy.open_dead_port(trial.stack, '127.0.0.2', port)}"
+
+
+def late(exchange: proxy.Exchange) -> None:
+    """Responds after a hedge has had time to fail."""
+    time.sleep(2)
+    healthy(exchange)
 
 
 def renewing_token(trial: Trial, old: str = "expired") -> str:
@@ -95,6 +105,7 @@ TLS = via(has_tls=True)
 FOREIGN_ERRORS = [via(proxy.foreign(status)) for status in (302, 403, 404, 500, 501, 522)]
 BRIEF = {"timeout": 1}
 ONCE: dict[str, Any] = {"retries": 0}
+KNOWN: dict[str, Any] = ONCE | {"knows_database": True}
 # The command waits for 40 % of this timeout.
 ONE_STANDSTILL: dict[str, Any] = {"timeout": 15}
 # The default of Python, JavaScript and the command for this timeout.
@@ -109,9 +120,9 @@ CASES = {
     "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
     "foreign_errors_before_a_read": Case("get", [*FOREIGN_ERRORS, via()], options=ONCE),
-    "foreign_errors_before_a_write": Case("put", [*FOREIGN_ERRORS, via()], options=ONCE),
+    "foreign_errors_before_a_write": Case("put", [*FOREIGN_ERRORS, via()], options=KNOWN),
     "foreign_success_before_a_read": Case("get", [via(proxy.foreign(200)), via()], options=ONCE),
-    "foreign_success_before_a_write": Case("put", [via(proxy.foreign(200)), via()], options=ONCE),
+    "foreign_success_before_a_write": Case("put", [via(proxy.foreign(200)), via()], options=KNOWN),
     "final_dot": Case("get", [via(host="db.invalid.")]),
     "final_dot_in_allowed_hosts": Case("get", [via(host="dotted.invalid")]),
     "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
@@ -135,6 +146,14 @@ CASES = {
     "cut_body_without_length_once": Case("get", [via(cut_without_length, healthy)]),
     "whole_body_without_length": Case("get", [via(without_length)]),
     "whole_body_without_length_in_tls": Case("get", [via(in_order(without_length), has_tls=True)]),
+    # A client stays with its database.
+    "other_database_before_a_read": Case("get", [other_database, via()], options=KNOWN),
+    "other_database_before_a_write": Case("put", [other_database, via()], options=KNOWN),
+    "other_database_alone": Case("put", [other_database], error="refused", says="database", options=KNOWN),
+    "other_database_in_an_outage": Case("put", [refusing, other_database], error="failed", options=KNOWN),
+    "other_database_after_a_cut": Case("put", [via(proxy.response_lost), other_database], error="unknown"),
+    "other_database_between_retries": Case("put", [via(proxy.response_lost, healthy), other_database]),
+    "other_database_after_silence": Case("put", [via(late), other_database], options=PATIENT),
     # An error is true.
     "unsent_to_refusing_endpoint": Case("put", [refusing], error="failed"),
     "unsent_to_dead_endpoint": Case("put", [dead], error="failed", options=BRIEF),
@@ -182,6 +201,7 @@ def test_case(with_each_caller: Runner, case: Case) -> None:
         endpoints = [endpoint(trial) for endpoint in case.endpoints]
         [result] = trial.run(endpoints, [(trial.key, None if is_read else case.value)], **case.options)
         assert result.error == case.error and case.says in result.message, result.message
+        assert trial.site.other_db.get(trial.key) is None
         if case.error is None:
             # pytest would take minutes to explain a difference of two large values.
             is_whole = result.value == case.value if is_read else db.get_value(trial.key) == case.value.encode()
@@ -271,7 +291,7 @@ def test_a_paused_leader_is_passed_and_forgotten(with_each_caller: Runner) -> No
 
         # The command looks up no leaders, so it begins at the leader.
         is_library, follower, leader = trial.caller != "command", trial.proxy(follow).url, trial.proxy(lead).url
-        results = trial.run([follower, leader] if is_library else [leader, follower], calls(), **PATIENT)
+        results = trial.run([follower, leader] if is_library else [leader, follower], calls(), **PATIENT | KNOWN)
         assert set(results) == {Result()}
         assert len(held) == 1 and overlaps[0]
 
@@ -318,7 +338,7 @@ def test_a_write_with_two_open_attempts_happens_once(with_each_caller: Runner) -
 
         has_committed = threading.Event()
         endpoints = [trial.proxy(commit_and_hold).url, trial.proxy(repeat).url]
-        assert trial.run(endpoints, [(trial.key, SMALL)], **PATIENT) == [Result()]
+        assert trial.run(endpoints, [(trial.key, SMALL)], **PATIENT | KNOWN) == [Result()]
         assert written == [trial.site.db.get(trial.key)] and overlaps[0]
 
     with_each_caller(check)

@@ -26,6 +26,10 @@ export interface Attempt extends Peer {
     signal: AbortSignal | undefined;
     /** Called when the attempt is silent. It may replace `signal`. The attempt goes on. */
     readonly onSilent?: () => void;
+    /** The value of the header `Trandb-Database`. */
+    readonly database?: string;
+    /** Receives the response, whatever its status. */
+    readonly onResponse?: (response: HttpResponse) => void;
 }
 type Network = {
     readonly settings: Settings;

@@ -1,5 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // One request to one endpoint, within its time limits.
+import { DATABASE_HEADER } from "./database.js";
 import { blameProxy } from "./proxy.js";
 import { Failure } from "./response.js";
 import { now, onAbort, startTimer } from "./time.js";
@@ -14,6 +15,7 @@ import { now, onAbort, startTimer } from "./time.js";
     ...query.headers
   } : {};
   if (method === "POST" && typeof body === "string") headers["content-type"] = "application/json";
+  if (attempt.database) headers[DATABASE_HEADER] = attempt.database;
   if (authorization) headers.authorization = authorization;
   const isLong = (query.valueBytes ?? body.length) > HEDGED_BYTES_MAX;
   // The end of a long body travels unseen, from the buffers of the system or of a proxy.
@@ -81,8 +83,9 @@ import { now, onAbort, startTimer } from "./time.js";
     interpret(query, pending.response, attempt).then(end, (error)=>end(Failure.ofNetwork(error, isUnsent)));
   });
 }
-/** Rejects only if no response arrives. */ async function interpret(query, pending, peer) {
+/** Rejects only if no response arrives. */ async function interpret(query, pending, attempt) {
   const response = await pending;
+  attempt.onResponse?.(response);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);
@@ -90,7 +93,7 @@ import { now, onAbort, startTimer } from "./time.js";
   }
   try {
     return {
-      value: await query.read(response, peer),
+      value: await query.read(response, attempt),
       response
     };
   } catch (error) {

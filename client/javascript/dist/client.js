@@ -42,7 +42,7 @@ export class Client extends Writer {
    *
    * @param endpoints Each is `host:port` or a URL, and a string may have several between commas. A call goes to the
    * endpoint that leads its key's shard, or else to the first endpoint, until that one fails or is silent. Without
-   * this argument the client reads `TRANDB_ENDPOINT`, and the variables of the token and the certificates.
+   * this argument the client reads `TRANDB_ENDPOINT`, and the variables of the database, token and certificates.
    */
   constructor(endpoints, options = {}){
     if (endpoints === undefined) [endpoints, options] = readEnvironment(options);

@@ -56,17 +56,19 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     }, ()=>this.#write(encoded, undefined, signal));
   }
   /** Returns `null` if the server does not know the write. */ outcome(id, signal) {
+    const origin = this.#unsettled.origin(id);
     const call = {
       method: "GET",
       path: `/transactions/${checkId(id)}`,
       signal,
+      origin,
       read: readOutcome
     };
     return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
   }
   abort(id, signal) {
     return this.#trust(id, this.#sender.send({
-      ...abortCall(id),
+      ...abortCall(id, this.#unsettled.origin(id) ?? {}),
       signal
     }));
   }
@@ -109,7 +111,7 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       read
     });
   }
-  #call(operations, members, signal, firstSent) {
+  #call(operations, members, signal, firstSent, origin) {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
@@ -123,6 +125,7 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       key,
       signal,
       firstSent,
+      origin,
       read,
       targetOf,
       valueBytes
@@ -133,14 +136,16 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
+    const origin = ownId && this.#unsettled.origin(ownId) || {};
     const { home: key, targetOf, route } = operations;
-    const toTransaction = (batch)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
+    const toTransaction = (batch)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent, origin);
     const batch = route ? [] : this.#acknowledgements.take();
     let call = route ? {
       ...route(id),
       key,
       signal,
       firstSent,
+      origin,
       targetOf
     } : toTransaction(batch);
     let result = await this.#sender.exchange(call);
@@ -199,14 +204,18 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       timeoutMs,
       attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2)
     };
-    const firstSent = call.firstSent;
-    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({
-      ...abortCall(id),
+    const [firstSent, origin] = [
+      call.firstSent,
+      call.origin
+    ];
+    const abort = {
+      ...abortCall(id, origin),
       ...limits
-    }) : undefined;
+    };
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange(abort) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
     if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
-    this.#unsettled.add(id, firstSent);
+    this.#unsettled.add(id, firstSent, origin);
     if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
     const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({
       ...call,
@@ -235,10 +244,11 @@ function unknownError(message, id, firstSent, failure) {
     cause
   });
 }
-function abortCall(id) {
+function abortCall(id, origin) {
   return {
     method: "POST",
     path: `/transactions/${checkId(id)}/abort`,
+    origin,
     read: readOutcome
   };
 }

@@ -1,10 +1,11 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The variables `TRANDB_*`, which the command and the other clients read too.
 import { readTextFile } from "./files.js";
-/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the token and the certificates that they lack. */ export function readEnvironment(options) {
+/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the other variables in place of missing ones. */ export function readEnvironment(options) {
   const endpoints = variable("ENDPOINT") ?? "";
   const completed = {
-    ...options
+    ...options,
+    database: options.database ?? variable("DATABASE")
   };
   if (options.token === undefined && options.tokenFile === undefined) {
     completed.tokenFile = variable("TOKEN_FILE");

@@ -1,5 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type Query, type Success } from "./attempt.js";
+import { type Origin } from "./database.js";
 import type { Problem } from "./errors.js";
 import { type Target } from "./failed_attempts.js";
 import { Failure } from "./response.js";
@@ -15,6 +16,8 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
     readonly lacksId?: boolean;
     /** The moment of the first copy of a write. It limits the retries. */
     readonly firstSent?: Moment;
+    /** Present if the call sends a write, aborts it, or asks for its outcome. */
+    readonly origin?: Origin;
     /** Returns the key or the prefix that the message of a failure names. */
     readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
 }

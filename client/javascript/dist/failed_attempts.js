@@ -1,18 +1,23 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The one failure that a call reports after several attempts.
 import { Failure } from "./response.js";
+import { isPlainHttpFailure } from "./runtime.js";
 /**
  * Returns the last failure, and a message that also has the most telling one. For example, one node may have said
  * `too_stale` while the others were down. The failure then has that node's `code` and `reason`.
  */
 export function summarize(attempts, { key, prefix } = {}) {
-  const last = attempts.at(-1);
-  const telling = attempts.reduce((best, next)=>rank(next) >= rank(best) ? next : best);
+  // While the client's own database may return, the refusal of another database is only a remark.
+  const foreign = maySucceedLater(attempts) && attempts.findLast(({ failure })=>failure.isWrongDatabase);
+  const relevant = foreign ? attempts.filter(({ failure })=>!failure.isWrongDatabase) : attempts;
+  const last = relevant.at(-1);
+  const telling = relevant.reduce((best, next)=>rank(next) >= rank(best) ? next : best);
   const { isFinal } = last.failure;
   let message = describe(last);
   if (telling !== last && !isFinal) {
     message += `; another attempt got ${describe(telling)}`;
   }
+  if (foreign && !isFinal) message += `; another attempt got ${describe(foreign)}`;
   const notes = [];
   const name = (key || prefix) && JSON.stringify(key || prefix);
   if (name && !message.includes(name)) notes.push(`for the ${key ? "key" : "prefix"} ${name}`);
@@ -44,7 +49,9 @@ export function summarize(attempts, { key, prefix } = {}) {
   ].some(({ details })=>details.isTransient);
 }
 function describe({ endpoint, failure }) {
-  return failure.details.problem ? failure.message : `${endpoint}: ${failure.message}`;
+  if (failure.details.problem) return failure.message;
+  const advice = isPlainHttpFailure(failure.details.cause) ? `; if the server has no TLS, write ${endpoint.replace("https:", "http:")}, which sends a token unencrypted` : "";
+  return `${endpoint}: ${failure.message}${advice}`;
 }
 /** Returns how much a failure says about its cause. A node that serves nothing says less than one that has tried. */ function rank({ failure: { details: { problem, status, isTransient } } }) {
   if (problem) return problem.code === "not_ready" || problem.reason === "no_replica" ? 3 : 4;

@@ -231,6 +231,7 @@ export class Lock {
       else if (!doubt || error instanceof ConflictError) throw error;
       else if (!(error instanceof TranDBError && error.retryable)) throw doubt;
     }
+    if (doubt.code === "wrong_database") throw doubt;
     await pauseInOutage(failures, signal);
     if (signal.aborted || !mayRepeat(sentAt)) throw doubt;
   }

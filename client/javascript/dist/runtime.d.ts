@@ -6,4 +6,6 @@ export declare const isNode: boolean;
 export declare function isConnectFailure(error: unknown): boolean;
 /** Returns whether an error of Node or Deno says that one side has refused the other's certificate. */
 export declare function isCertificateFailure(error: unknown): boolean;
+/** Returns whether an error of Node or Deno says that the response to a TLS handshake was not TLS. */
+export declare function isPlainHttpFailure(error: unknown): boolean;
 export declare function describeNetworkError(error: unknown): string;

@@ -14,6 +14,9 @@ export const isNode = Boolean(globalThis.process?.versions?.undici) && !isDeno &
 /** Returns whether an error of Node or Deno says that one side has refused the other's certificate. */ export function isCertificateFailure(error) {
   return causes(error).some(({ message, code })=>/CERT|LEAF_SIGNATURE|(UNKNOWN|INVALID)_CA$|^INVALID_PURPOSE$|^PATH_LENGTH_EXCEEDED$/.test(String(code)) || /invalid peer certificate|received fatal alert: (\w*Certificate|UnknownCA)/.test(String(message)));
 }
+/** Returns whether an error of Node or Deno says that the response to a TLS handshake was not TLS. */ export function isPlainHttpFailure(error) {
+  return causes(error).some(({ message })=>/wrong version number|packet length too long|InvalidContentType/.test(String(message)));
+}
 export function describeNetworkError(error) {
   const { message, code, errors } = causes(error).at(-1) ?? {};
   const ofAddresses = Array.isArray(errors) && errors.map((one)=>one?.message).join(", ");

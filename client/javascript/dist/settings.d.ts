@@ -1,4 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { Database } from "./database.js";
 import { Token } from "./token.js";
 /** The part of `fetch` that the client needs. */
 export type Fetch = (url: string, init: RequestInit) => Promise<Response>;
@@ -13,7 +14,12 @@ export interface TlsOptions {
 }
 /** The settings of a client. */
 export interface ClientOptions {
-    /** The token, for servers with `--tokens`. */
+    /**
+     * The id of the database, or `"any"`. The default is the first database that responds. A call that reaches only
+     * other databases fails with the code `wrong_database`.
+     */
+    readonly database?: string;
+    /** The access token. With a token, `host:port` of another machine means `https`. */
     readonly token?: string;
     /** In place of `token`, in Node and Deno: the path of its file. The file is read again if the token is refused. */
     readonly tokenFile?: string;
@@ -40,6 +46,7 @@ export interface ClientOptions {
 export interface Settings {
     /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
     readonly endpoints: readonly string[];
+    readonly database: Database;
     readonly token: Token;
     readonly timeoutMs: number;
     readonly attemptTimeoutMs: number;

@@ -6,6 +6,7 @@
 import { type Acknowledgement, Acknowledgements, toMembers } from "./acknowledgements.ts";
 import { type CallOptions, checkId, toBytes } from "./arguments.ts";
 import { newId } from "./bytes.ts";
+import type { Origin } from "./database.ts";
 import { onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import type { Call, Failed, Result } from "./exchange.ts";
 import { type KeyRoute, type KeyWrite, toKeyRoute } from "./key_route.ts";
@@ -90,12 +91,13 @@ export class Committer {
 
   /** Returns `null` if the server does not know the write. */
   outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null> {
-    const call = { method: "GET", path: `/transactions/${checkId(id)}`, signal, read: readOutcome };
+    const origin = this.#unsettled.origin(id);
+    const call = { method: "GET", path: `/transactions/${checkId(id)}`, signal, origin, read: readOutcome };
     return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
   }
 
   abort(id: string, signal: AbortSignal | undefined): Promise<Outcome> {
-    return this.#trust(id, this.#sender.send({ ...abortCall(id), signal }));
+    return this.#trust(id, this.#sender.send({ ...abortCall(id, this.#unsettled.origin(id) ?? {}), signal }));
   }
 
   /** Sends the remaining acknowledgements. */
@@ -137,14 +139,20 @@ export class Committer {
     return this.#sender.send({ ...this.#call(operations, "", signal), read });
   }
 
-  #call(operations: EncodedWrite, members: string, signal?: AbortSignal, firstSent?: Moment): Call<Committed> {
+  #call(
+    operations: EncodedWrite,
+    members: string,
+    signal?: AbortSignal,
+    firstSent?: Moment,
+    origin?: Origin,
+  ): Call<Committed> {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
     const { home: key, targetOf, valueBytes } = operations;
-    return { method: "POST", path: "/transactions", body, key, signal, firstSent, read, targetOf, valueBytes };
+    return { method: "POST", path: "/transactions", body, key, signal, firstSent, origin, read, targetOf, valueBytes };
   }
 
   async #write(operations: EncodedWrite, ownId?: string, signal?: AbortSignal): Promise<Committed> {
@@ -152,11 +160,12 @@ export class Committer {
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
+    const origin = (ownId && this.#unsettled.origin(ownId)) || {};
     const { home: key, targetOf, route } = operations;
     const toTransaction = (batch: readonly Acknowledgement[]) =>
-      this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
+      this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent, origin);
     const batch = route ? [] : this.#acknowledgements.take();
-    let call = route ? { ...route(id), key, signal, firstSent, targetOf } : toTransaction(batch);
+    let call = route ? { ...route(id), key, signal, firstSent, origin, targetOf } : toTransaction(batch);
     let result = await this.#sender.exchange(call);
     if (route && result.failure && isFaultOfProxy(result.failure) && mayRepeat(firstSent) && !signal?.aborted) {
       call = toTransaction([]);
@@ -212,11 +221,12 @@ export class Committer {
     const { settings } = this.#sender;
     const timeoutMs = Math.max(settings.timeoutMs / 2, RESOLVE_TIMEOUT_MS_MIN);
     const limits = { timeoutMs, attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2) };
-    const firstSent = call.firstSent!;
-    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({ ...abortCall(id), ...limits }) : undefined;
+    const [firstSent, origin] = [call.firstSent!, call.origin!];
+    const abort = { ...abortCall(id, origin), ...limits };
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange(abort) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
     if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
-    this.#unsettled.add(id, firstSent);
+    this.#unsettled.add(id, firstSent, origin);
     if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
     const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({ ...call, ...limits }) : undefined;
     if (repeated && !repeated.failure) return repeated.value;
@@ -243,8 +253,8 @@ export function earlierCallError(message: string, id: string, cause: unknown): U
   return new UnknownOutcomeError(text, id, cause instanceof Failure ? cause.details : { problem, cause });
 }
 
-function abortCall(id: string): Call<Outcome> {
-  return { method: "POST", path: `/transactions/${checkId(id)}/abort`, read: readOutcome };
+function abortCall(id: string, origin: Origin): Call<Outcome> {
+  return { method: "POST", path: `/transactions/${checkId(id)}/abort`, origin, read: readOutcome };
 }
 
 function readOutcome(response: HttpResponse): Outcome {

@@ -3,10 +3,10 @@
 import { readTextFile } from "./files.ts";
 import type { ClientOptions, TlsOptions } from "./settings.ts";
 
-/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the token and the certificates that they lack. */
+/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the other variables in place of missing ones. */
 export function readEnvironment(options: ClientOptions): [endpoints: string, options: ClientOptions] {
   const endpoints = variable("ENDPOINT") ?? "";
-  const completed = { ...options };
+  const completed = { ...options, database: options.database ?? variable("DATABASE") };
   if (options.token === undefined && options.tokenFile === undefined) {
     completed.tokenFile = variable("TOKEN_FILE");
     if (completed.tokenFile === undefined) completed.token = variable("TOKEN");

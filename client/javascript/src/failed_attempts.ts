@@ -1,6 +1,7 @@
 // The one failure that a call reports after several attempts.
 
 import { Failure } from "./response.ts";
+import { isPlainHttpFailure } from "./runtime.ts";
 
 /** An attempt that has failed. */
 export interface FailedAttempt {
@@ -22,13 +23,17 @@ export function summarize(
   attempts: readonly FailedAttempt[],
   { key, prefix }: Target = {},
 ): { failure: Failure; message: string } {
-  const last = attempts.at(-1)!;
-  const telling = attempts.reduce((best, next) => rank(next) >= rank(best) ? next : best);
+  // While the client's own database may return, the refusal of another database is only a remark.
+  const foreign = maySucceedLater(attempts) && attempts.findLast(({ failure }) => failure.isWrongDatabase);
+  const relevant = foreign ? attempts.filter(({ failure }) => !failure.isWrongDatabase) : attempts;
+  const last = relevant.at(-1)!;
+  const telling = relevant.reduce((best, next) => rank(next) >= rank(best) ? next : best);
   const { isFinal } = last.failure;
   let message = describe(last);
   if (telling !== last && !isFinal) {
     message += `; another attempt got ${describe(telling)}`;
   }
+  if (foreign && !isFinal) message += `; another attempt got ${describe(foreign)}`;
   const notes = [];
   const name = (key || prefix) && JSON.stringify(key || prefix);
   if (name && !message.includes(name)) notes.push(`for the ${key ? "key" : "prefix"} ${name}`);
@@ -47,7 +52,11 @@ export function maySucceedLater(attempts: readonly FailedAttempt[]): boolean {
 }
 
 function describe({ endpoint, failure }: FailedAttempt): string {
-  return failure.details.problem ? failure.message : `${endpoint}: ${failure.message}`;
+  if (failure.details.problem) return failure.message;
+  const advice = isPlainHttpFailure(failure.details.cause)
+    ? `; if the server has no TLS, write ${endpoint.replace("https:", "http:")}, which sends a token unencrypted`
+    : "";
+  return `${endpoint}: ${failure.message}${advice}`;
 }
 
 /** Returns how much a failure says about its cause. A node that serves nothing says less than one that has tried. */

@@ -105,9 +105,9 @@ export class Reader {
     const info = await this.#readKey("HEAD", key, signalOf(options, rest), (response) => {
       const size = response.header("content-encoding") ? NaN : Number(response.header("content-length"));
       return { key, version: readVersion(response), size, ttl: readTtl(response) };
-    });
-    if (!Number.isNaN(info?.size)) return info;
-    // A proxy that compresses hides the size.
+    }).catch(onCode("misdirected", undefined));
+    if (info !== undefined && !Number.isNaN(info?.size)) return info;
+    // Only GET tells the cause of a 421, or a size that a compressing proxy has hidden.
     const entry = await this.get(key, options);
     return entry && { key, version: entry.version, size: entry.value.length, ttl: entry.ttl };
   }

@@ -14,7 +14,7 @@ export const RECEIPT_HEADER = "trandb-receipt";
 const TRANSIENT_STATUSES = [408, 429, 502, 503, 504];
 
 /** The errors that are the fault of the node that reports them. */
-const NODE_FAULTS = ["not_ready", "shard_unavailable", "outcome_unknown"];
+const NODE_FAULTS = ["not_ready", "shard_unavailable", "outcome_unknown", "wrong_database"];
 
 const OUTCOMES = ["not_committed", "unknown"];
 
@@ -25,7 +25,7 @@ const CODES_OF_HEAD: Readonly<Record<number, string>> = {
   403: "forbidden",
   404: "key_not_found",
   410: "cursor_expired",
-  421: "host_not_allowed",
+  421: "misdirected",
   503: "shard_unavailable",
 };
 
@@ -53,6 +53,10 @@ export class Failure extends Error {
   get blamesEndpoint(): boolean {
     const { problem } = this.details;
     return !problem || NODE_FAULTS.includes(problem.code);
+  }
+
+  get isWrongDatabase(): boolean {
+    return this.details.problem?.code === "wrong_database";
   }
 
   /** Whether the call goes on at another endpoint without a delay. */

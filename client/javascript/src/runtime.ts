@@ -38,6 +38,13 @@ export function isCertificateFailure(error: unknown): boolean {
   );
 }
 
+/** Returns whether an error of Node or Deno says that the response to a TLS handshake was not TLS. */
+export function isPlainHttpFailure(error: unknown): boolean {
+  return causes(error).some(({ message }) =>
+    /wrong version number|packet length too long|InvalidContentType/.test(String(message))
+  );
+}
+
 export function describeNetworkError(error: unknown): string {
   const { message, code, errors } = causes(error).at(-1) ?? {};
   const ofAddresses = Array.isArray(errors) && errors.map((one) => one?.message).join(", ");

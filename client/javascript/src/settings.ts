@@ -1,4 +1,5 @@
 import { checkCount, checkFields } from "./arguments.ts";
+import { Database } from "./database.ts";
 import { InvalidArgumentError } from "./errors.ts";
 import { Token } from "./token.ts";
 import { splitZone } from "./transport.ts";
@@ -18,7 +19,12 @@ export interface TlsOptions {
 
 /** The settings of a client. */
 export interface ClientOptions {
-  /** The token, for servers with `--tokens`. */
+  /**
+   * The id of the database, or `"any"`. The default is the first database that responds. A call that reaches only
+   * other databases fails with the code `wrong_database`.
+   */
+  readonly database?: string;
+  /** The access token. With a token, `host:port` of another machine means `https`. */
   readonly token?: string;
   /** In place of `token`, in Node and Deno: the path of its file. The file is read again if the token is refused. */
   readonly tokenFile?: string;
@@ -46,6 +52,7 @@ export interface ClientOptions {
 export interface Settings {
   /** URLs without a last slash, such as `http://127.0.0.1:8080`. Never empty. */
   readonly endpoints: readonly string[];
+  readonly database: Database;
   readonly token: Token;
   readonly timeoutMs: number;
   readonly attemptTimeoutMs: number;
@@ -53,11 +60,13 @@ export interface Settings {
   readonly concurrency: number;
 }
 
-const CONNECTION_OPTIONS = ["token", "tokenFile", "tls", "fetch", "mayResend"];
+const CONNECTION_OPTIONS = ["database", "token", "tokenFile", "tls", "fetch", "mayResend"];
 const LIMIT_OPTIONS = ["timeoutMs", "attemptTimeoutMs", "retries", "concurrency"];
 
 /** A write and the resolution of its outcome must end within the ten minutes for which that is kept. */
 const TIMEOUT_MS_MAX = 300_000;
+/** The hosts of this machine, as `URL` writes them. */
+const LOOPBACK = /^((.*\.)?localhost\.?|127(\.\d+){3}|\[::1\])$/;
 
 export function toSettings(endpoints: string | readonly string[], options: ClientOptions): Settings {
   checkFields(options, [...CONNECTION_OPTIONS, ...LIMIT_OPTIONS]);
@@ -69,9 +78,12 @@ export function toSettings(endpoints: string | readonly string[], options: Clien
     );
   }
   const timeoutMs = checkCount("timeoutMs", options.timeoutMs ?? 10_000, 1, TIMEOUT_MS_MAX);
+  const token = new Token(options.token, options.tokenFile);
+  const [hasTls, hasToken] = [options.tls !== undefined, token.authorization !== undefined];
   return {
-    endpoints: [...new Set(list.map((endpoint) => toBaseUrl(endpoint, options.tls !== undefined)))],
-    token: new Token(options.token, options.tokenFile),
+    endpoints: [...new Set(list.map((endpoint) => toBaseUrl(endpoint, hasTls, hasToken)))],
+    database: new Database(options.database),
+    token,
     timeoutMs,
     attemptTimeoutMs: checkCount("attemptTimeoutMs", options.attemptTimeoutMs ?? Math.ceil(timeoutMs * 0.4), 1),
     retries: checkCount("retries", options.retries ?? 5, 0),
@@ -79,7 +91,7 @@ export function toSettings(endpoints: string | readonly string[], options: Clien
   };
 }
 
-function toBaseUrl(endpoint: string, hasTls: boolean): string {
+function toBaseUrl(endpoint: string, hasTls: boolean, hasToken: boolean): string {
   // The message must not repeat a password.
   if (endpoint.includes("@")) throw new InvalidArgumentError("An endpoint has no user or password. Pass a token.");
   const invalid = (why: string) => new InvalidArgumentError(`${JSON.stringify(endpoint)} is not an endpoint: ${why}.`);
@@ -88,7 +100,8 @@ function toBaseUrl(endpoint: string, hasTls: boolean): string {
   const [unzoned, zone] = splitZone(endpoint);
   let url: URL;
   try {
-    url = new URL(hasScheme ? unzoned : `${hasTls ? "https" : "http"}://${unzoned}`);
+    url = new URL(hasScheme ? unzoned : `http://${unzoned}`);
+    if (!hasScheme && (hasTls || (hasToken && !LOOPBACK.test(url.hostname)))) url = new URL(`https://${unzoned}`);
   } catch {
     throw invalid("its host or port is invalid");
   }

@@ -114,7 +114,7 @@ export async function refusingEndpoint(t) {
   return `127.0.0.1:${socket.localPort}`;
 }
 
-/** Starts three nodes in memory, and returns the `endpoint` and the function `kill` of each. */
+/** Starts three nodes in memory, and returns the `endpoint`, the `pid` and the function `kill` of each. */
 export async function startCluster(t) {
   // A server can share a port that only a connected socket holds.
   const [endpoints, peers] = await times(2, () => times(3, () => refusingEndpoint(t)));
@@ -122,7 +122,7 @@ export async function startCluster(t) {
   return await times(3, async (index) => {
     const endpoint = endpoints[index];
     const flags = ["--name", `n${index}`, "--listen", endpoint, "--peer-listen", peers[index], "--shards", "2"];
-    flags.push("--peers", peers.join(), "--bootstrap-expect", "3");
+    flags.push("--peers", peers.join(), "--bootstrap-expect", "3", "--in-memory");
     const node = spawn(process.env.TRANDB_SERVER, flags, { env, stdio: "ignore" });
     const exit = once(node, "exit");
     const kill = async () => {
@@ -131,7 +131,7 @@ export async function startCluster(t) {
     };
     t.after(kill);
     await eventually(() => isReady(endpoint));
-    return { endpoint, kill };
+    return { endpoint, pid: node.pid, kill };
   });
 }
 

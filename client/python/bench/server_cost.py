@@ -100,7 +100,7 @@ def start_servers(stack: ExitStack, program: str) -> list[Server]:
     folder = stack.enter_context(tempfile.TemporaryDirectory())
     flags = ["--bind", HOST, "--port", theirs.split(":")[1], "--save", "", "--dir", folder]
     return [
-        start(ours, connect_to_trandb, program, "--listen", ours, "--log", "error"),
+        start(ours, connect_to_trandb, program, "--listen", ours, "--in-memory", "--log", "error"),
         start(theirs, connect_to_valkey, "valkey-server", *flags),
     ]
 

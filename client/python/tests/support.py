@@ -62,7 +62,7 @@ class Cluster:
         self.processes = []
         for number, (address, peer) in enumerate(zip(self.endpoints, peers, strict=True)):
             flags = ["--name", f"n{number}", "--listen", address, "--peer-listen", peer, "--shards", "2"]
-            flags += ["--peers", ",".join(peers), "--bootstrap-expect", "3", "--log", "error"]
+            flags += ["--peers", ",".join(peers), "--bootstrap-expect", "3", "--in-memory", "--log", "error"]
             self.processes.append(stack.enter_context(subprocess.Popen([os.environ["TRANDB_SERVER"], *flags])))
             stack.callback(self.processes[-1].kill)
         for endpoint in self.endpoints:

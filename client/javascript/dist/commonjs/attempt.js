@@ -1,5 +1,6 @@
 "use strict"; // Generated from ../src by `just _javascript-client`. Do not edit.
 // One request to one endpoint, within its time limits.
+const { DATABASE_HEADER } = require("./database.js");
 const { blameProxy } = require("./proxy.js");
 const { Failure } = require("./response.js");
 const { now, onAbort, startTimer } = require("./time.js");
@@ -14,6 +15,7 @@ const { now, onAbort, startTimer } = require("./time.js");
     ...query.headers
   } : {};
   if (method === "POST" && typeof body === "string") headers["content-type"] = "application/json";
+  if (attempt.database) headers[DATABASE_HEADER] = attempt.database;
   if (authorization) headers.authorization = authorization;
   const isLong = (query.valueBytes ?? body.length) > HEDGED_BYTES_MAX;
   // The end of a long body travels unseen, from the buffers of the system or of a proxy.
@@ -81,8 +83,9 @@ const { now, onAbort, startTimer } = require("./time.js");
     interpret(query, pending.response, attempt).then(end, (error)=>end(Failure.ofNetwork(error, isUnsent)));
   });
 }
-/** Rejects only if no response arrives. */ async function interpret(query, pending, peer) {
+/** Rejects only if no response arrives. */ async function interpret(query, pending, attempt) {
   const response = await pending;
+  attempt.onResponse?.(response);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);
@@ -90,7 +93,7 @@ const { now, onAbort, startTimer } = require("./time.js");
   }
   try {
     return {
-      value: await query.read(response, peer),
+      value: await query.read(response, attempt),
       response
     };
   } catch (error) {

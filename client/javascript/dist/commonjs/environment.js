@@ -1,10 +1,11 @@
 "use strict"; // Generated from ../src by `just _javascript-client`. Do not edit.
 // The variables `TRANDB_*`, which the command and the other clients read too.
 const { readTextFile } = require("./files.js");
-/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the token and the certificates that they lack. */ function readEnvironment(options) {
+/** Returns the endpoints of `TRANDB_ENDPOINT`, and `options` with the other variables in place of missing ones. */ function readEnvironment(options) {
   const endpoints = variable("ENDPOINT") ?? "";
   const completed = {
-    ...options
+    ...options,
+    database: options.database ?? variable("DATABASE")
   };
   if (options.token === undefined && options.tokenFile === undefined) {
     completed.tokenFile = variable("TOKEN_FILE");

@@ -52,9 +52,9 @@ const PAGE_FIELDS = [
         size,
         ttl: readTtl(response)
       };
-    });
-    if (!Number.isNaN(info?.size)) return info;
-    // A proxy that compresses hides the size.
+    }).catch(onCode("misdirected", undefined));
+    if (info !== undefined && !Number.isNaN(info?.size)) return info;
+    // Only GET tells the cause of a 421, or a size that a compressing proxy has hidden.
     const entry = await this.get(key, options);
     return entry && {
       key,

@@ -18,6 +18,7 @@ export declare class Failure extends Error {
     constructor(message: string, details: FailureDetails);
     /** Whether another endpoint may do better: TranDB has not answered, or the node cannot serve. */
     get blamesEndpoint(): boolean;
+    get isWrongDatabase(): boolean;
     /** Whether the call goes on at another endpoint without a delay. */
     get failsOver(): boolean;
     /** Whether it is TranDB's answer to the call, which no further attempt would change. */

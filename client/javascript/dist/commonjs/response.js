@@ -17,7 +17,8 @@ const RECEIPT_HEADER = "trandb-receipt";
 /** The errors that are the fault of the node that reports them. */ const NODE_FAULTS = [
   "not_ready",
   "shard_unavailable",
-  "outcome_unknown"
+  "outcome_unknown",
+  "wrong_database"
 ];
 const OUTCOMES = [
   "not_committed",
@@ -29,7 +30,7 @@ const OUTCOMES = [
   403: "forbidden",
   404: "key_not_found",
   410: "cursor_expired",
-  421: "host_not_allowed",
+  421: "misdirected",
   503: "shard_unavailable"
 };
 /** A failed attempt. It never leaves the client. */ class Failure extends Error {
@@ -41,6 +42,9 @@ const OUTCOMES = [
   /** Whether another endpoint may do better: TranDB has not answered, or the node cannot serve. */ get blamesEndpoint() {
     const { problem } = this.details;
     return !problem || NODE_FAULTS.includes(problem.code);
+  }
+  get isWrongDatabase() {
+    return this.details.problem?.code === "wrong_database";
   }
   /** Whether the call goes on at another endpoint without a delay. */ get failsOver() {
     return this.blamesEndpoint || this.details.problem?.code === "overloaded";

@@ -14,6 +14,9 @@ const isNode = Boolean(globalThis.process?.versions?.undici) && !isDeno && !isBr
 /** Returns whether an error of Node or Deno says that one side has refused the other's certificate. */ function isCertificateFailure(error) {
   return causes(error).some(({ message, code })=>/CERT|LEAF_SIGNATURE|(UNKNOWN|INVALID)_CA$|^INVALID_PURPOSE$|^PATH_LENGTH_EXCEEDED$/.test(String(code)) || /invalid peer certificate|received fatal alert: (\w*Certificate|UnknownCA)/.test(String(message)));
 }
+/** Returns whether an error of Node or Deno says that the response to a TLS handshake was not TLS. */ function isPlainHttpFailure(error) {
+  return causes(error).some(({ message })=>/wrong version number|packet length too long|InvalidContentType/.test(String(message)));
+}
 function describeNetworkError(error) {
   const { message, code, errors } = causes(error).at(-1) ?? {};
   const ofAddresses = Array.isArray(errors) && errors.map((one)=>one?.message).join(", ");
@@ -25,4 +28,5 @@ exports.isBrowser = isBrowser;
 exports.isNode = isNode;
 exports.isConnectFailure = isConnectFailure;
 exports.isCertificateFailure = isCertificateFailure;
+exports.isPlainHttpFailure = isPlainHttpFailure;
 exports.describeNetworkError = describeNetworkError;

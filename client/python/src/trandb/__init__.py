@@ -39,6 +39,7 @@ from .errors import (
     UnavailableError,
     UnknownOutcomeError,
     UnmetConditionError,
+    WrongDatabaseError,
 )
 
 __all__ = [
@@ -100,6 +101,7 @@ __all__ = [
     "Watch",
     "Worker",
     "Write",
+    "WrongDatabaseError",
     "__version__",
     "every",
     "fencing_token",

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from ._clock import now
+from ._endpoints import Endpoint
 from ._http import Effect, Failure, Response
 from .errors import Error, UnknownOutcomeError
 
@@ -34,6 +35,14 @@ class Attempts:
     """Whether a response took so long that a proxy may have left a copy at another node."""
     may_be_repeat: bool = False
     """Whether the id is the caller's, so that an earlier call may have used it."""
+    unchecked: Endpoint | None = None
+    """The endpoint of the latest attempt, if that is a write to an unknown database."""
+    origin: Endpoint | None = None
+    """The endpoint at which such a write may have arrived. Only nodes of its cluster may take further copies."""
+    outage: Failure | None = None
+    """The latest transient failure."""
+    wrong_database: Failure | None = None
+    """The latest refusal by another database."""
 
     @property
     def may_arrive_again(self) -> bool:
@@ -47,13 +56,19 @@ class Attempts:
         if failure.is_open or failure.problem:
             self.first_sent_at = min(self.first_sent_at, sent_at)
         if failure.is_open:
-            self.open = failure
+            self.open, self.origin = failure, self.origin or self.unchecked
+        if failure.is_wrong_database:
+            self.wrong_database = failure
+        elif failure.is_transient:
+            self.outage = failure
         has_cause = failure.problem or (failure.is_untrusted and not (self.telling and self.telling.problem))
         if has_cause and failure.is_transient:
             self.telling = failure
 
     def explain(self, last: Failure) -> Failure:
         """Returns the failure to report. A dead node at the end must not hide the answer of a live one."""
+        if last.is_wrong_database and last.is_transient:
+            last = self.outage or last
         if self.telling is None or self.telling is last or not last.is_transient:
             return last
         both = Failure(f"{self.telling}; then {last}", is_open=last.is_open, is_transient=True)
@@ -71,7 +86,7 @@ class Attempts:
 
     def unknown(self, id: UUID | None, advice: str) -> Error:
         assert self.open
-        message = f"{self.open}{self}; the outcome of the write is unknown: {advice}"
+        message = f"{self.open}{self.describe(self.open)}; the outcome of the write is unknown: {advice}"
         error = UnknownOutcomeError(message, problem=self.open.problem, id=id)
         error.__cause__ = self.open.__cause__
         return error
@@ -85,7 +100,11 @@ class Attempts:
             advice += "retry under the same id" if last.is_transient else "outcome(id) tells"
         else:
             advice = "; the write did not happen" + (" and may be retried" if last.is_transient else "")
-        return self.explain(last).to_error(f"{self}{advice}", id)
+        last = self.explain(last)
+        return last.to_error(f"{self.describe(last)}{advice}", id)
 
-    def __str__(self) -> str:
-        return f" (after {self.count} attempts)" if self.count > 1 else ""
+    def describe(self, reported: Failure) -> str:
+        """Returns a remark on the attempts other than `reported`."""
+        refusal = None if reported.is_wrong_database else self.wrong_database
+        remark = f"; another attempt got {refusal}" if refusal else ""
+        return remark + (f" (after {self.count} attempts)" if self.count > 1 else "")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._arguments import Seconds, check_flags, check_key, check_prefix, to_hex_id, to_limit, to_seconds, to_ttl
 from ._clock import Deadline, now
+from ._database import Database
 from ._election import AsyncElection
 from ._endpoints import parse_endpoints
 from ._http import Failure, Request, Response, post_json
@@ -40,7 +41,10 @@ class AsyncClient(AsyncWriter, Resource):
         endpoints: `host:port` or a URL, a list of them, or several separated by commas. A call goes to the leader
             of its key, or else to the endpoint that answered last. The default is `TRANDB_ENDPOINT`, or else
             `127.0.0.1:8080`.
-        token: The token for a server with `--tokens`. The default is `TRANDB_TOKEN_FILE` or `TRANDB_TOKEN`.
+        database: The id of the database, or `any`. The default is `TRANDB_DATABASE`, or else the first database that
+            responds. A call that reaches only other databases raises `WrongDatabaseError`.
+        token: The access token. The default is `TRANDB_TOKEN_FILE` or `TRANDB_TOKEN`. With a token, `host:port` of
+            another machine means `https`.
         token_file: A file with the token. The client reads it again when a server refuses the token.
         ca_cert: A PEM file of the authorities to trust in place of the system's. The default is `TRANDB_CA_CERT`.
         client_cert: A PEM file for a server with `--tls-client-ca`. The default is `TRANDB_CLIENT_CERT`.
@@ -65,6 +69,7 @@ class AsyncClient(AsyncWriter, Resource):
         self,
         endpoints: str | Sequence[str] | None = None,
         *,
+        database: str | None = None,
         token: str | None = None,
         token_file: FilePath | None = None,
         ca_cert: FilePath | None = None,
@@ -87,7 +92,9 @@ class AsyncClient(AsyncWriter, Resource):
         if client_cert is None:
             client_cert, client_key = variables.get("CLIENT_CERT"), client_key or variables.get("CLIENT_KEY")
         has_tls = bool(ca_cert or client_cert or ssl_context)
-        urls = parse_endpoints(variables.get("ENDPOINT", _ENDPOINT) if endpoints is None else endpoints, has_tls)
+        loaded_token = load_token(token, token_file, variables)
+        endpoints = variables.get("ENDPOINT", _ENDPOINT) if endpoints is None else endpoints
+        urls = parse_endpoints(endpoints, has_tls, has_token=bool(loaded_token.text or loaded_token.file))
         if transport or not any(url.is_tls for url in urls):
             warn_of_unused("beside transport" if transport else "without https", ssl_context=ssl_context, **files)
         elif ssl_context:
@@ -96,7 +103,8 @@ class AsyncClient(AsyncWriter, Resource):
             warn_of_unused("without client_cert", client_key=files["client_key"])
         settings = Settings(
             endpoints=urls,
-            token=load_token(token, token_file, variables),
+            database=Database(variables.get("DATABASE") if database is None else database),
+            token=loaded_token,
             tls=ssl_context or load_tls(urls, ca_cert, client_cert, client_key),
             timeout=to_seconds(timeout),
             attempt_timeout=0.4 * to_seconds(timeout) if attempt_timeout is None else to_seconds(attempt_timeout),
@@ -119,7 +127,7 @@ class AsyncClient(AsyncWriter, Resource):
             raise TypeError("a client with ssl_context or transport cannot be pickled: make a client in each process")
         names = ("timeout", "attempt_timeout", "connect_timeout", "retries", "max_connections", "write_ids")
         options = {name: getattr(settings, name) for name in names}
-        options |= {"token": settings.token.text, "token_file": settings.token.file}
+        options |= {"database": settings.database.id, "token": settings.token.text, "token_file": settings.token.file}
         options |= self._tls_files if any(endpoint.is_tls for endpoint in settings.endpoints) else {}
         return options | {"endpoints": list(map(str, settings.endpoints)), "use_environment": False}
 
@@ -246,7 +254,7 @@ class AsyncClient(AsyncWriter, Resource):
         endpoint = sender.router.current
         deadline = Deadline(settings.attempt_timeout, now() + settings.timeout, settings.connect_timeout)
         with suppress(Failure):
-            if (await sender.runtime.network.exchange(endpoint, Request("GET", "/readyz"), deadline)).status == 200:
+            if (await sender.read_once(endpoint, Request("GET", "/readyz"), deadline)).status == 200:
                 return True
         sender.leave(endpoint, deadline.address)
         return False

@@ -34,26 +34,27 @@ class Endpoint:
         return f"{'https' if self.is_tls else 'http'}://{self.authority}{self.path}"
 
 
-def parse_endpoints(endpoints: str | Sequence[str], has_tls: bool) -> list[Endpoint]:
-    """With settings of TLS, `host:port` means `https`."""
+def parse_endpoints(endpoints: str | Sequence[str], has_tls: bool, has_token: bool) -> list[Endpoint]:
+    """`host:port` means `https` with settings of TLS, and with a token unless the host is this machine."""
     # A template often writes a comma after each item.
     texts = endpoints.rstrip().removesuffix(",").split(",") if isinstance(endpoints, str) else endpoints
     if not texts:
         raise InvalidArgumentError("a client needs at least one endpoint")
-    return [_parse_endpoint(text.strip(), has_tls) for text in texts]
+    return [_parse_endpoint(text.strip(), has_tls, has_token) for text in texts]
 
 
-def _parse_endpoint(text: str, has_tls: bool) -> Endpoint:
+def _parse_endpoint(text: str, has_tls: bool, has_token: bool) -> Endpoint:
     if "@" in text:
         raise InvalidArgumentError("an endpoint must not contain a user or a password: pass a token")
     if match := _SYNTAX.fullmatch(text):
         scheme, host, port, path = match.groups()
         if path and not text.endswith("/"):
             raise InvalidArgumentError(f"{text!r} is no endpoint: the path of a gateway ends with a slash")
-        is_tls = scheme.lower() == "https" if scheme else has_tls
         is_address = _is_address(host.strip("[]"))
         if (is_address or not host.startswith("[")) and (0 < int(port) < 65_536 if port else scheme):
             suffix, plain = f":{port}" if port else "", re.sub(r"%[^]]+|\.$", "", host)
+            name = plain.strip("[]")
+            is_tls = scheme.lower() == "https" if scheme else has_tls or (has_token and not _is_loopback(name))
             return Endpoint(
                 is_tls=is_tls,
                 # A URL escapes the sign before a zone.
@@ -62,10 +63,16 @@ def _parse_endpoint(text: str, has_tls: bool) -> Endpoint:
                 authority=host + suffix,
                 path=path,
                 is_address=is_address,
-                name=plain.strip("[]"),
+                name=name,
                 host_header=plain + suffix,
             )
     raise InvalidArgumentError(f"{text!r} is no endpoint: write host:port, http://host:port or https://host:port")
+
+
+def _is_loopback(name: str) -> bool:
+    with suppress(ValueError):
+        return ipaddress.ip_address(name).is_loopback
+    return name.lower().split(".")[-1] == "localhost"
 
 
 def _is_address(host: str) -> bool:

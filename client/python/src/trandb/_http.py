@@ -158,10 +158,11 @@ class Failure(Exception):
         self.is_transient = is_transient
         self.is_untrusted = is_untrusted
         """Whether TLS has refused a certificate."""
-        self.is_unfit = is_untrusted or not (problem or is_transient)
+        self.problem = problem or {}
+        self.is_wrong_database = self.problem.get("code") == "wrong_database"
+        self.is_unfit = is_untrusted or self.is_wrong_database or not (problem or is_transient)
         """Whether only another endpoint may do better, as after a response that is not TranDB's."""
         self.retry_after = min(retry_after, _RETRY_AFTER_MAX)
-        self.problem = problem or {}
 
     @staticmethod
     def of_problem(problem: Json, retry_after: float = 0) -> "Failure":
@@ -181,12 +182,12 @@ class Failure(Exception):
     @property
     def is_final(self) -> bool:
         """Whether it is an answer of TranDB that no further attempt would change."""
-        return bool(self.problem) and not self.is_transient
+        return bool(self.problem) and not (self.is_transient or self.is_unfit)
 
     @property
     def blames_endpoint(self) -> bool:
         """Whether the client drops its connections to the endpoint. A new one may reach another node."""
-        return self.problem.get("code") in (None, "not_ready", "shard_unavailable", "outcome_unknown")
+        return self.problem.get("code") in (None, "not_ready", "shard_unavailable", "outcome_unknown", "wrong_database")
 
     @property
     def fails_over(self) -> bool:
@@ -210,6 +211,8 @@ class Failure(Exception):
             return errors.UnavailableError
         if self.is_untrusted:
             return errors.CertificateError
+        if self.is_wrong_database:
+            return errors.WrongDatabaseError
         if self.is_conflict and reason != "session_required":
             return errors.SessionEndedError if reason == "session_ended" else errors.ConflictError
         if status == 410:

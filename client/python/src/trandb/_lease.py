@@ -15,7 +15,7 @@ from ._http import Effect, Request
 from ._resource import Resource, log
 from ._sender import Sender
 from ._sharing import WeakGroup
-from .errors import ClosedError, Error, LostError
+from .errors import ClosedError, Error, LostError, WrongDatabaseError
 
 T = TypeVar("T")
 
@@ -108,6 +108,8 @@ class Lease:
                 try:
                     await renew()
                     delay, cause = self.time_to_renewal, _LATE
+                except WrongDatabaseError as error:
+                    self.end(str(error))
                 except Error as error:
                     delay, cause = _RETRY_DELAY, str(error)
         finally:

@@ -30,7 +30,7 @@ class SlashGuard:
         if endpoint in self._safe:
             return
         try:
-            response = await network.exchange(endpoint, _PROBE, deadline)
+            response = await network.exchange(endpoint, _PROBE, deadline, None)
             if response.has_code("route_not_found"):
                 self._safe.add(endpoint)
             elif response.has_code("transaction_not_found"):

@@ -38,10 +38,13 @@ class Network(ABC):
     """A network without a pool of its own has nothing to leave or to close."""
 
     @abstractmethod
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+    async def exchange(
+        self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None
+    ) -> Response:
         """Sends one copy of the request, and none after `deadline`. Raises a `Failure` without a whole response.
 
-        It extends the deadline while bytes flow, and tells the deadline of silence.
+        It extends the deadline while bytes flow, and tells the deadline of silence. `database` is the value of the
+        header `Trandb-Database`.
         """
 
     def leave(self, endpoint: Endpoint, address: object) -> None:  # noqa: B027

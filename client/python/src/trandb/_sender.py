@@ -92,8 +92,9 @@ class Sender:
             raise ClosedError("the client is closed")
 
     async def send(self, request: Request, parse: Callable[[Response], T], subject: UUID | None = None) -> T:
-        """Sends a request without an id of its own. An unknown outcome names `subject`."""
-        attempts = Attempts()
+        """Sends a request without an id of its own. `subject` is the id of the write that the request concerns."""
+        earlier = self._unsettled.get(subject) if subject else None
+        attempts = Attempts(origin=earlier.origin if earlier else None)
         try:
             return await self._send(request, parse, attempts, self.settings.timeout)
         except Failure as last:
@@ -128,7 +129,7 @@ class Sender:
             if home and not attempts.may_arrive_again:
                 self.state.acknowledgements.add(id, home, attempts.receipt)
             return result
-        has_outcome = attempts.receipt or last.problem.get("status") not in (None, 400, 401, 403)
+        has_outcome = attempts.receipt or last.problem.get("status") not in (None, 400, 401, 403, 421)
         if home and not attempts.may_arrive_again and has_outcome:
             self.state.acknowledgements.add(id, home, attempts.receipt)
         # A conflict is the outcome of the id, so it holds for all copies.
@@ -145,9 +146,11 @@ class Sender:
         abort = replace(abort_request(id), is_urgent=True, attempt_timeout=0.4 * timeout)
         outcome: Outcome | None = None
         with suppress(Failure):
-            outcome = await self._send(abort, lambda response: parse_outcome(response.json()), Attempts(), timeout)
+            aborts = Attempts(origin=attempts.origin)
+            outcome = await self._send(abort, lambda response: parse_outcome(response.json()), aborts, timeout)
             if outcome == "committed":
-                return await self._send(request, parse, Attempts(COPY_AGE_MAX, attempts.first_sent_at), timeout)
+                copies = Attempts(COPY_AGE_MAX, attempts.first_sent_at, origin=aborts.origin)
+                return await self._send(request, parse, copies, timeout)
         if outcome == "committed":
             raise attempts.unknown(id, f"the id {id} has committed, but its result is lost, so do not repeat it")
         attempts.check_outcome_kept(id)
@@ -157,14 +160,16 @@ class Sender:
         if last.problem and not last.is_transient:
             raise attempts.failed(last, request.effect, id)
         last = attempts.explain(last)
-        message = f"{last}{attempts}; the write was then aborted, so it did not happen and may be retried"
+        message = (
+            f"{last}{attempts.describe(last)}; the write was then aborted, so it did not happen and may be retried"
+        )
         raise UnavailableError(message, problem=last.problem, id=id) from last.__cause__
 
     def _note_unsettled(self, id: UUID, attempts: Attempts) -> None:
         if attempts.open:
             # The traceback of the real failure would keep the write's body alive.
             summary = Failure(str(attempts.open), is_open=True, is_transient=True)
-            self._unsettled[id] = replace(attempts, open=summary, telling=None)
+            self._unsettled[id] = replace(attempts, open=summary, telling=None, outage=None, wrong_database=None)
             if len(self._unsettled) > _UNSETTLED_MAX:
                 self._unsettled.popitem(last=False)
 
@@ -185,8 +190,16 @@ class Sender:
         try:
             return await Call(self.settings, self.runtime, self.router, request, attempt, attempts, deadline).run()
         except Failure as last:
-            error = attempts.explain(last).to_error(str(attempts))
-        raise error
+            failure = attempts.explain(last)
+        raise failure.to_error(attempts.describe(failure))
+
+    async def read_once(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+        """Sends one copy of a read."""
+        database, attempts = self.settings.database, Attempts()
+        header = database.begin_attempt(endpoint, request, attempts)
+        response = await self.runtime.network.exchange(endpoint, request, deadline, header)
+        database.note_response(response, attempts)
+        return response
 
     def leave(self, endpoint: Endpoint, address: object) -> None:
         """Leaves a node that has failed outside of a call."""
@@ -195,9 +208,11 @@ class Sender:
 
     async def _send(self, request: Request, parse: Callable[[Response], T], attempts: Attempts, timeout: float) -> T:
         async def attempt(endpoint: Endpoint, deadline: Deadline) -> T:
+            header = self.settings.database.begin_attempt(endpoint, request, attempts)
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
-            response = await state.runtime.network.exchange(endpoint, request, deadline)
+            response = await state.runtime.network.exchange(endpoint, request, deadline, header)
+            self.settings.database.note_response(response, attempts)
             attempts.note_response(response)
             try:
                 return interpret(lambda: parse(response))
@@ -240,7 +255,7 @@ class Sender:
         """Asks an endpoint which shards it leads. A failure causes no failover: a proxy may refuse only this route."""
         deadline = Deadline(LOOKUP_TIMEOUT, now() + LOOKUP_TIMEOUT, self.settings.connect_timeout)
         try:
-            response = await self.runtime.network.exchange(endpoint, _LOOKUP, deadline)
+            response = await self.runtime.network.exchange(endpoint, _LOOKUP, deadline, None)
             interpret(lambda: self._leaders.update(endpoint, response.json()))
         except (Failure, Error):
             self._leaders.forget(endpoint)

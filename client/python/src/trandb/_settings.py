@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from ._arguments import warn
+from ._database import Database
 from ._endpoints import Endpoint
 from .errors import InvalidArgumentError
 
@@ -66,6 +67,7 @@ class Token:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
     endpoints: Sequence[Endpoint]
+    database: Database
     token: Token
     tls: ssl.SSLContext
     timeout: float
@@ -90,7 +92,7 @@ def warn_of_unused(cause: str, **options: object) -> None:
 
 def read_variables(is_wanted: bool) -> Mapping[str, str]:
     """Returns the variables of the command `trandb`, without their prefix. An empty one counts as not set."""
-    names = ("ENDPOINT", "TOKEN", "TOKEN_FILE", "CA_CERT", "CLIENT_CERT", "CLIENT_KEY") if is_wanted else ()
+    names = ("ENDPOINT", "DATABASE", "TOKEN", "TOKEN_FILE", "CA_CERT", "CLIENT_CERT", "CLIENT_KEY") if is_wanted else ()
     return {name: value for name in names if (value := os.environ.get(f"TRANDB_{name}"))}
 
 

@@ -85,9 +85,9 @@ class AsyncWatch(AsyncStream[Event]):
         await self._begin()
 
     async def _open(self, request: Request, is_initial: bool, endpoint: Endpoint, deadline: Deadline) -> _Opened:
-        """Changes no state, since a hedge runs it twice at once."""
+        """Changes no state of the watch, since a hedge runs it twice at once."""
         self._check_open()
-        response = await self._sender.runtime.network.exchange(endpoint, request, deadline)
+        response = await self._sender.read_once(endpoint, request, deadline)
         if response.stream is None:
             failure = response.failure()
             failure.name_subject(request)

@@ -109,6 +109,10 @@ class AccessError(RefusedError):
     """The token or the certificate is missing, invalid, or lacks the right."""
 
 
+class WrongDatabaseError(RefusedError):
+    """No endpoint has the client's database: its data was lost, or the endpoints belong to another database."""
+
+
 class CursorExpiredError(RefusedError):
     """The server has dropped changes that the watch needs. Begin a new watch with `initial=True`."""
 

@@ -49,7 +49,7 @@ class TestServer:
         command += [_keep_ready_line(previous, os.fspath(flag)) for previous, flag in pairwise(["", *flags])]
         command += ["--testing-faults", faults] if faults else []
         command += ["--load", load] if load else []
-        # The developer's own settings must not reach it: one of them may name real data.
+        # The developer's own settings must not reach it: one may name real data, and a client's token stops it.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("TRANDB_")}
         self._faults: deque[str] = deque()
         with ExitStack() as stack:
@@ -172,10 +172,12 @@ class _Injector(Network):
         self._network, self._faults = network, faults
         network.close()
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+    async def exchange(
+        self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None
+    ) -> Response:
         async def send_with(fault: str) -> Response:
             faulty = replace(request, headers={**request.headers, "Trandb-Test": fault})
-            return await self._network.exchange(endpoint, faulty, deadline)
+            return await self._network.exchange(endpoint, faulty, deadline, database)
 
         # An acknowledgement comes at any time, so it must not take a fault away from the test's own request.
         if request.is_auxiliary:
@@ -185,7 +187,7 @@ class _Injector(Network):
             if response.status != 400 or not _is_impossible(response.body):
                 return response
             self._faults.appendleft(fault)
-        return await self._network.exchange(endpoint, request, deadline)
+        return await self._network.exchange(endpoint, request, deadline, database)
 
 
 def _is_impossible(problem: bytes) -> bool:

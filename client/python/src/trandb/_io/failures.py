@@ -8,6 +8,8 @@ from .._http import Failure
 
 # In TLS 1.3 these arrive after the client's handshake has ended. The server has read no request.
 _CERTIFICATE_ALERTS = ("CERTIFICATE_REQUIRED", "UNKNOWN_CA", "BAD_CERTIFICATE", "CERTIFICATE_EXPIRED")
+# The reasons with which the releases of OpenSSL refuse a response in plain HTTP.
+_NO_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 
 def broken(endpoint: Endpoint, error: BaseException, *, is_unsent: bool = False) -> Failure:
@@ -16,6 +18,8 @@ def broken(endpoint: Endpoint, error: BaseException, *, is_unsent: bool = False)
     is_unsent = is_unsent or is_untrusted
     detail = next(filter(None, map(str, causes)), type(error).__name__)
     message = f"{endpoint}: {'no connection' if is_unsent else 'the connection broke'} ({detail})"
+    if is_unsent and any(getattr(cause, "reason", None) in _NO_TLS_REASONS for cause in causes):
+        message += f"; if the server has no TLS, write http://{endpoint.authority}, which sends a token unencrypted"
     return Failure(message, is_open=not is_unsent, is_transient=True, is_untrusted=is_untrusted)
 
 

@@ -118,12 +118,14 @@ class Pool(Network):
         self._headers = "".join(f"{name}: {value}\r\n" for name, value in CLIENT_HEADERS.items())
         self._is_closed = False
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+    async def exchange(
+        self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None
+    ) -> Response:
         socket = self._take_idle(endpoint, now()) or await self._open(endpoint, deadline)
         try:
             deadline.address, deadline.interrupt = socket.address, socket.shut_down
             message, sent_at = _Message(request.method == "HEAD"), now()
-            await socket.send(self._encode(endpoint, request), deadline)
+            await socket.send(self._encode(endpoint, request, database), deadline)
             await _receive(socket, request, message, deadline)
         except BaseException as error:
             socket.close()
@@ -183,12 +185,14 @@ class Pool(Network):
             raise broken(endpoint, error, is_unsent=True) from error
         return socket
 
-    def _encode(self, endpoint: Endpoint, request: Request) -> bytes:
+    def _encode(self, endpoint: Endpoint, request: Request, database: str | None) -> bytes:
         head = f"{request.method} {endpoint.path}{request.target} HTTP/1.1\r\nHost: {endpoint.host_header}\r\n"
         for name, value in request.headers.items():
             head += f"{name}: {value}\r\n"
         if request.method in ("PUT", "POST"):
             head += f"Content-Length: {len(request.body)}\r\n"
+        if database:
+            head += f"Trandb-Database: {database}\r\n"
         if token := self._settings.token.text:
             head += f"Authorization: Bearer {token}\r\n"
         return f"{head}{self._headers}\r\n".encode() + request.body

@@ -66,8 +66,10 @@ class PortalNetwork(Network):
     def __init__(self, network: Network) -> None:
         self._network, self._portal = network, _portals.setdefault(os.getpid(), _Portal())
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
-        response = self._portal.call(self._network.exchange(endpoint, request, deadline))
+    async def exchange(
+        self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None
+    ) -> Response:
+        response = self._portal.call(self._network.exchange(endpoint, request, deadline, database))
         if response.stream:
             response.stream = _Body(self._portal, response.stream)
         return response

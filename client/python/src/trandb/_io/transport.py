@@ -27,7 +27,9 @@ class TransportNetwork(Network):
             raise TypeError("the transport of either client must be asynchronous, such as httpx.AsyncHTTPTransport")
         self._transport, self._settings = transport, settings
 
-    async def exchange(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
+    async def exchange(
+        self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None
+    ) -> Response:
         sent_at, content, loop = now(), bytearray(), asyncio.get_running_loop()
         try:
             with anyio.move_on_after(deadline.at - sent_at) as scope:
@@ -35,7 +37,9 @@ class TransportNetwork(Network):
                 # httpx does not show when the request has left, so the silence counts from the start.
                 silence = loop.call_later(deadline.silent_at() - now(), deadline.note_silence)
                 try:
-                    head = await self._transport.handle_async_request(self._encode(endpoint, request, deadline))
+                    head = await self._transport.handle_async_request(
+                        self._encode(endpoint, request, deadline, database)
+                    )
                 finally:
                     silence.cancel()
                 body = _Body(endpoint, head)
@@ -56,8 +60,10 @@ class TransportNetwork(Network):
             raise broken(endpoint, error, is_unsent=isinstance(error, _UNSENT)) from error
         raise timed_out(endpoint, deadline.at - sent_at, len(content))
 
-    def _encode(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> httpx.Request:
+    def _encode(self, endpoint: Endpoint, request: Request, deadline: Deadline, database: str | None) -> httpx.Request:
         headers = {"Host": endpoint.host_header, **CLIENT_HEADERS, **request.headers}
+        if database:
+            headers["Trandb-Database"] = database
         if token := self._settings.token.text:
             headers["Authorization"] = f"Bearer {token}"
         # These timeouts end before the attempt does, since only they prove that nothing was sent.
