@@ -31,9 +31,9 @@ test("plain writes take the route of their key, with only the headers of the ser
   await client.delete("n");
   assert.equal(await client.get("n"), null);
   assert.deepEqual(writes.map(({ line, headers }) => [line, Object.keys(headers).join(" ")]), [
-    ["PUT /keys/a%2Fb%20%3F", "host idempotency-key ttl content-length connection"],
-    ["POST /keys/n/add", "host idempotency-key content-length connection"],
-    ["DELETE /keys/n", "host idempotency-key connection"],
+    ["PUT /keys/a%2Fb%20%3F", "host idempotency-key ttl trandb-database content-length connection"],
+    ["POST /keys/n/add", "host idempotency-key trandb-database content-length connection"],
+    ["DELETE /keys/n", "host idempotency-key trandb-database connection"],
   ]);
   await client.close();
 });
