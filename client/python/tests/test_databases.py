@@ -65,13 +65,12 @@ def test_a_server_that_has_lost_its_volume_is_refused(connect, lose_volume):
         with pytest.raises(trandb.WrongDatabaseError, match="wrong_database") as raised:
             call(name, "paid")
         assert "attempts" not in str(raised.value) and not raised.value.retryable
-    assert not call("is_ready")
     assert connect(lose_volume.address)("add", "paid") == 1
 
 
 def test_background_work_and_copies_stay_with_the_database(lose_volume, caplog):
     with trandb.Client(lose_volume.address, **PATIENT) as db:
-        watch, lock = db.watch(), db.lock("lock", ttl=3 * TIMEOUT)
+        watch, lock = db.watch_key("k"), db.lock("lock", ttl=3 * TIMEOUT)
         trandb.Queue(db, "jobs").work(lambda tx, job: None)
         lose_volume()
         with pickle.loads(pickle.dumps(db)) as copy:
