@@ -2,7 +2,8 @@
 
     python3 integration-tests/releases/record.py RELEASE FOLDER
 
-FOLDER has the programs `trandb-server` and `trandb` of that release. The result is `RELEASE.tar.gz` beside this script:
+FOLDER has the programs `trandb-server` and `trandb` of that release, and Python must import that release's `trandb`.
+The result is `RELEASE.tar.gz` beside this script:
 
     single/             the data directory of a single server
     n1/, n2/, n3/       the data directories of a cluster
@@ -12,7 +13,7 @@ FOLDER has the programs `trandb-server` and `trandb` of that release. The result
     mirror/             the data directory of a single server that mirrors the cluster
     r1/, r2/            the data directories of a cluster that was recovered from r1; r2 has returned with a checkpoint
     tokens.jsonl        one token, which may read `k/`
-    expected.json       what the release has read from its databases
+    expected.json       what the release has read from its databases, and its responses to writes with ids
 
 All processes are killed in the end, so each directory needs its log. The script needs Linux and GNU tar.
 """
@@ -24,6 +25,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -31,11 +33,13 @@ from functools import partial
 from http.client import HTTPConnection, HTTPMessage
 from pathlib import Path
 from urllib.parse import quote
+from uuid import uuid4
 
-PROTOCOLS = {"77a65ac": 6, "a10e4ed": 11, "11a1cf2f": 12, "7c92d88c": 13}
+PROTOCOLS = {"77a65ac": 6, "a10e4ed": 11, "11a1cf2f": 12, "7c92d88c": 13, "0156cf43": 14}
 """The newest protocol version of each release. It stands for the features of the release."""
 
 SESSIONS, COPIES, PARTITIONS, CHECKPOINTS = 9, 11, 12, 13
+COMPACT_OUTCOMES = QUEUES = 14
 
 TRANSACTION = "0199c2f4-5d1e-7c3a-9a41-2f60c1f0a7d2"
 THIRTY_YEARS = 30 * 365 * 86_400
@@ -93,6 +97,7 @@ class Recorder:
         self._folder = folder
         self._processes = processes
         self._servers: dict[str, subprocess.Popen[bytes]] = {}
+        self._retries: defaultdict[Server, list[object]] = defaultdict(list)
 
     def record(self) -> dict[str, object]:
         partitions = ["--partition=tenant/*/"] if self._protocol >= PARTITIONS else []
@@ -127,8 +132,8 @@ class Recorder:
             "recorded_at": int(time.time()),
             "transaction": TRANSACTION,
             "token": token.decode().strip(),
-            "single": {"keys": single.read_all(), "session": sessions[0]},
-            "cluster": {"keys": cluster.read_all(), "session": sessions[1]},
+            "single": {"keys": single.read_all(), "session": sessions[0], "retries": self._retries[single]},
+            "cluster": {"keys": cluster.read_all(), "session": sessions[1], "retries": self._retries[cluster]},
         }
 
     def _start(self, program: str, *arguments: str) -> subprocess.Popen[bytes]:
@@ -204,9 +209,23 @@ class Recorder:
         server.put("empty", b"")
         server.put("large", b"x" * 300_000)
         server.put("expiring/early", b"e", ttl=str(THIRTY_YEARS))
+        if self._protocol >= COMPACT_OUTCOMES:
+            self._write_with_ids(server, "once/early")
+        if self._protocol >= QUEUES:
+            script = Path(__file__).with_name("fill_queue.py")
+            subprocess.run([sys.executable, script, f"127.0.0.1:{server.port}"], check=True)
         # These writes exceed the size at which the server replaces its log by shard snapshots.
         for _ in range(80):
             server.put("gone", bytes(1 << 20))
+
+    def _write_with_ids(self, server: Server, key: str) -> None:
+        """Makes each write that has a compact outcome. A second run of any of them would change the key."""
+        path = key_path(key)
+        for method, target, body in [("PUT", path, "1"), ("DELETE", path, ""), ("POST", f"{path}/add", "7")]:
+            id = str(uuid4())
+            content, headers = server.send(method, target, body.encode(), idempotency_key=id)
+            response = {"text": content.decode(), "etag": headers["etag"]}
+            self._retries[server].append({"method": method, "target": target, "body": body, "id": id, **response})
 
     def _write_after_snapshots(self, server: Server) -> str | None:
         """Returns the session that owns the key `of-session`, if the release has sessions."""
@@ -216,6 +235,8 @@ class Recorder:
         server.put("expiring/late", b"e", ttl=str(THIRTY_YEARS))
         writes: list[object] = [{"op": "put", "key": f"t/{number}", "text": "t"} for number in range(12)]
         server.post("/transactions", {"id": TRANSACTION, "writes": [*writes, {"op": "delete", "key": "k/2"}]})
+        if self._protocol >= COMPACT_OUTCOMES:
+            self._write_with_ids(server, "once/late")
         session = None
         if self._protocol >= SESSIONS:
             session = str(json.loads(server.post("/sessions", {"ttl": 86_400}))["session"])

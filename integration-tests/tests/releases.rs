@@ -11,11 +11,15 @@ use std::{
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flate2::read::GzDecoder;
+use futures_util::TryStreamExt as _;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+use trandb_client::Client;
 use trandb_database::{clock::wall_clock, protocol::SUPPORTED};
 use trandb_integration_tests::{
+    TEST_TIMEOUT,
     cluster::ProcessCluster,
     eventually,
     process::{ServerProcess, cli_command, run_cli, run_to_exit},
@@ -24,7 +28,7 @@ use trandb_integration_tests::{
 use trandb_processes::ChildProcess;
 use trandb_storage::DataDir;
 
-const RELEASES: [&str; 4] = ["77a65ac", "a10e4ed", "11a1cf2f", "7c92d88c"];
+const RELEASES: [&str; 5] = ["77a65ac", "a10e4ed", "11a1cf2f", "7c92d88c", "0156cf43"];
 
 /// A copy gives this key the time to live of its session, which has ended long ago.
 const SESSION_KEY: &str = "of-session";
@@ -44,6 +48,19 @@ struct Expected {
 struct Database {
     keys: BTreeMap<String, Entry>,
     session: Option<String>,
+    #[serde(default)]
+    retries: Vec<Retry>,
+}
+
+/// A write of one key under an id, and its first response.
+#[derive(Deserialize)]
+struct Retry {
+    method: String,
+    target: String,
+    body: String,
+    id: String,
+    text: String,
+    etag: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -91,6 +108,41 @@ fn run(address: SocketAddr, arguments: &[&str], input: impl Into<Stdio>) {
     assert_eq!(output.code, Some(0), "{arguments:?}: {}", output.stderr);
 }
 
+impl Retry {
+    async fn assert_same_response(&self, address: SocketAddr) {
+        let request = match &*self.method {
+            "PUT" => Request::put(&self.target, &self.body),
+            "POST" => Request::post(&self.target, &self.body),
+            _ => Request::delete(&self.target),
+        };
+        let response = send(address, request.header("idempotency-key", &self.id)).await;
+        assert!(response.status < 300, "{}", response.text());
+        assert_eq!(response.text(), self.text, "{}", self.target);
+        assert_eq!(response.header("etag"), self.etag.as_deref());
+    }
+}
+
+/// Runs the jobs of `fill_queue.py` that are due. The delayed job and the dead letter must stay.
+async fn run_jobs(address: SocketAddr) {
+    let client = Client::connect(address.to_string()).expect("an endpoint");
+    let mails = client.queue("mails");
+    assert_eq!(mails.count().await.expect("counted"), 3);
+    let worker = mails.work(|tx, job: String| async move { Ok(tx.add(format!("ran/{job}"), 1)?) });
+    let drained = timeout(TEST_TIMEOUT, async {
+        while mails.count().await.expect("counted") > 1 {
+            sleep(Duration::from_millis(10)).await;
+        }
+    });
+    assert!(worker.run_until(drained, TEST_TIMEOUT).await);
+    for job in ["ran/leased", "ran/waiting"] {
+        assert_eq!(send(address, get_key(job)).await.text(), "1", "{job}");
+    }
+    assert_eq!(mails.count().await.expect("counted"), 1);
+    let letters: Vec<_> = mails.dead_letters().try_collect().await.expect("listed");
+    let letters: Vec<_> = letters.iter().map(|it| (&*it.error, &*it.value)).collect();
+    assert_eq!(letters, [("ValueError: dead", &b"\"dead\""[..])]);
+}
+
 impl Release {
     fn unpack(name: &str) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("releases/{name}.tar.gz"));
@@ -112,6 +164,16 @@ impl Release {
     fn age(&self) -> Duration {
         let recorded_at = Duration::from_secs(self.expected.recorded_at);
         Duration::from_millis(wall_clock()).saturating_sub(recorded_at)
+    }
+
+    fn has_queue(&self) -> bool {
+        let mut keys = self.expected.cluster.keys.keys();
+        keys.any(|key| key.starts_with("queue/"))
+    }
+
+    /// Checkpoints and claims came with the same release.
+    fn has_checkpoints_and_claims(&self) -> bool {
+        Path::new(&self.path("r2")).exists()
     }
 
     /// Checks the names, values and times to live of all keys but the session's.
@@ -139,6 +201,9 @@ impl Release {
 
     /// Checks all that a data directory keeps.
     async fn assert_is_whole(&self, address: SocketAddr, database: &Database) {
+        for retry in &database.retries {
+            retry.assert_same_response(address).await;
+        }
         self.assert_has_keys(address, database).await;
         for (key, entry) in &database.keys {
             let response = send(address, get_key(key)).await;
@@ -163,6 +228,9 @@ impl Release {
         let server = ServerProcess::start(&["--data-dir", &self.path("single")]);
         self.assert_is_whole(server.address(), &self.expected.single)
             .await;
+        if self.has_queue() {
+            run_jobs(server.address()).await;
+        }
     }
 
     /// Starts two nodes, which must serve all data, and then the third node.
@@ -192,11 +260,22 @@ impl Release {
         run(server.address(), arguments, input);
         self.assert_has_keys(server.address(), &self.expected.cluster)
             .await;
+        if self.has_queue() {
+            run_jobs(server.address()).await;
+        }
     }
 
     /// Promotes the mirror. With a `source`, the mirror first follows one further write and its deletion.
     async fn promote_mirror(&self, source: Option<SocketAddr>) {
         let mirror = ServerProcess::start(&["--data-dir", &self.path("mirror")]);
+        if self.has_checkpoints_and_claims() {
+            let refusal = send(mirror.address(), Request::put("/keys/new", "")).await;
+            assert!(
+                refusal.text().contains(r#""reason":"claimed""#),
+                "{}",
+                refusal.text()
+            );
+        }
         if let Some(source) = source {
             let mut command = cli_command(source);
             command.args(["mirror", "--to", &mirror.address().to_string()]);
@@ -274,7 +353,10 @@ async fn files_of_each_release_open_whole() {
             release.promote_mirror(Some(cluster.address(0))).await;
             Release::unpack(name).promote_mirror(None).await;
         }
-        if Path::new(&release.path("r2")).exists() {
+        if release.has_queue() {
+            run_jobs(cluster.address(0)).await;
+        }
+        if release.has_checkpoints_and_claims() {
             release.open_recovered_cluster().await;
         }
     }
