@@ -17,6 +17,8 @@ use super::{
 };
 
 const HOLD: &str = "--hold-version";
+const SECRET: &str = "--peer-secret=shared-by-all-nodes";
+const PLAIN_PEERS: &str = "--allow-plain-peers";
 
 async fn restart(cluster: &mut ProcessCluster, number: usize, writers: &BackgroundWriters) {
     assert!(cluster.stop(number).await.success());
@@ -24,7 +26,7 @@ async fn restart(cluster: &mut ProcessCluster, number: usize, writers: &Backgrou
     cluster.ensure_ready().await;
 }
 
-/// Restarts each node without its hold. The version must rise after the last one, and not earlier.
+/// Restarts each node without its hold and plain peers. The version must rise after the last one, and not earlier.
 async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters) {
     for number in 0..3 {
         assert_eq!(
@@ -32,6 +34,7 @@ async fn release_holds(cluster: &mut ProcessCluster, writers: &BackgroundWriters
             SUPPORTED.oldest.0
         );
         cluster.remove_flag(number, HOLD);
+        cluster.remove_flag(number, PLAIN_PEERS);
         restart(cluster, number, writers).await;
     }
     eventually("the version rises", async || {
@@ -49,6 +52,7 @@ async fn version_rises_after_the_last_hold() {
     writers.stop_and_verify(&cluster).await;
 }
 
+/// Follows the steps of the changelog, with a rollback after the first round of restarts.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the binary of the previous release: just upgrade-test"]
 async fn previous_release_upgrades_and_comes_back() {
@@ -56,11 +60,17 @@ async fn previous_release_upgrades_and_comes_back() {
     let mut cluster = ProcessCluster::on_disk(3, &["--shards=4"]);
     cluster.set_binary(Some(previous.clone()));
     cluster.ensure_ready().await;
-    (0..3).for_each(|number| cluster.add_flag(number, HOLD));
     let writers = BackgroundWriters::start(&cluster);
     for binary in [None, Some(previous), None] {
+        let set_flag = match binary {
+            None => ProcessCluster::add_flag,
+            Some(_) => ProcessCluster::remove_flag,
+        };
         cluster.set_binary(binary);
         for number in 0..3 {
+            for flag in [HOLD, SECRET, PLAIN_PEERS] {
+                set_flag(&mut cluster, number, flag);
+            }
             restart(&mut cluster, number, &writers).await;
             if number == 0 {
                 change_leaders_between_releases(&mut cluster, &writers).await;
@@ -71,7 +81,7 @@ async fn previous_release_upgrades_and_comes_back() {
     writers.stop_and_verify(&cluster).await;
 }
 
-/// The previous release founds a held cluster at its first version, which this release only replays.
+/// The previous release founds a held cluster at its older version, which this release only replays.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the binary of the previous release: just upgrade-test"]
 async fn previous_release_at_an_old_version_upgrades_only_by_a_full_restart() {

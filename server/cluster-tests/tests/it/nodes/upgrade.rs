@@ -129,7 +129,7 @@ async fn stored_version_serves_nothing_until_it_has_risen() {
 /// The founders store a map of an earlier release.
 #[tokio::test(start_paused = true)]
 async fn only_a_majority_raises_a_stored_version() {
-    for stored in [1, 6, 12].map(ProtocolVersion) {
+    for stored in [1, 6, 12, 13].map(ProtocolVersion) {
         let cluster = Cluster::new(3).with_shards(3, 1).on_disks(Fsync::Always);
         let mut cluster = at_version(cluster, stored);
         cluster.start_all();

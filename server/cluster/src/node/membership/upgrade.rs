@@ -129,14 +129,14 @@ mod tests {
     fn only_a_member_without_a_common_version_is_refused() {
         // The own map, the member's map, its offer, and whether the two can work together.
         for (own, theirs, offered, is_accepted) in [
-            (12, 12, 12, false),
+            (13, 13, 13, false),
             (6, 6, 1, false),
-            (12, 12, 13, false),
-            (12, 13, 1, true),
-            (13, 12, 12, true),
-            (12, 0, 1, true),
-            (13, 14, 14, true),
-            (14, 15, 15, false),
+            (13, 13, 14, false),
+            (13, 14, 1, true),
+            (14, 13, 13, true),
+            (13, 0, 1, true),
+            (14, 15, 15, true),
+            (15, 16, 16, false),
         ] {
             let health = NodeHealth {
                 cluster_version: ProtocolVersion(theirs),
