@@ -142,7 +142,7 @@ cluster:
     trap wait EXIT
     processes=()
     for n in 1 2 3; do
-        node=({{ target_dir }}/release/trandb-server --name "n$n" --log error,openraft=off
+        node=({{ target_dir }}/release/trandb-server --name "n$n" --in-memory --log error,openraft=off
             --listen "127.0.0.1:$((8070 + 10 * n))" --peer-listen "127.0.0.1:$((8071 + 10 * n))"
             --peers 127.0.0.1:8081,127.0.0.1:8091,127.0.0.1:8101 --bootstrap-expect 3)
         "${node[@]}" &

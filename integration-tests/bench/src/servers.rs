@@ -231,7 +231,7 @@ impl ServerLauncher {
         &self.trandb
     }
 
-    /// Starts TranDB with additional flags.
+    /// Starts TranDB with additional flags. Its data is in memory, unless they name a directory.
     pub fn trandb(&self, flags: &[&str]) -> anyhow::Result<Server> {
         self.trandb_on(&[SERVER_CORE], flags)
     }
@@ -245,6 +245,9 @@ impl ServerLauncher {
         let address = free_address();
         let mut command = Command::new(&self.trandb);
         command.arg("--listen").arg(address.to_string()).args(flags);
+        if !flags.iter().any(|flag| flag.starts_with("--data-dir")) {
+            command.arg("--in-memory");
+        }
         let process = Process::start_on(cores, "TranDB", command, address)?;
         Ok(Server::from_process(process, Protocol::Trandb))
     }

@@ -44,10 +44,11 @@ struct Node {
 }
 
 impl Nodes {
-    /// Starts all nodes with additional flags, and waits until they are ready.
+    /// Starts all nodes in memory with additional flags, and waits until they are ready.
     pub(crate) fn start(launcher: &ServerLauncher, flags: &[&str]) -> anyhow::Result<Self> {
         Self::start_with(launcher, |_| {
-            flags.iter().map(ToString::to_string).collect()
+            let flags = flags.iter().chain(&["--in-memory"]);
+            flags.map(ToString::to_string).collect()
         })
     }
 

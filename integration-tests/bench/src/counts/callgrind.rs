@@ -50,7 +50,7 @@ impl ProfiledServer {
             .arg(server)
             // The defaults of these flags depend on the machine.
             .args(["--threads=1", "--memory-limit=1GiB"])
-            .args(["--listen", &address.to_string()]);
+            .args(["--in-memory", "--listen", &address.to_string()]);
         let mut process = Process::spawn(&[CLIENT_CORE], "callgrind", command, address)?;
         process.wait_until_ready(START_TIMEOUT, || http_get(address, "/readyz"))?;
         Ok(Self { process, profile })
