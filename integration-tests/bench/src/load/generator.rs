@@ -42,7 +42,7 @@ pub fn run<'a>(
         );
     }
     if let Some(client) = codec.client() {
-        client.drop_receipts();
+        client.forget_server();
     }
     let poll = Poll::new()?;
     let connections = addresses

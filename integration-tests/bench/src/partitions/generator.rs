@@ -362,7 +362,7 @@ impl Caller {
             let bytes = stream.read_buf(&mut inbound).await?;
             ensure!(bytes > 0, "the server closed a connection");
             if let Some(response) = parse_response(&inbound)? {
-                self.python.keep_receipt(&response);
+                self.python.note_response(&response);
                 return Ok((response.status, str::from_utf8(response.body)?.to_owned()));
             }
         }

@@ -20,6 +20,8 @@ pub(crate) struct HttpResponse<'a> {
     pub(crate) status: u16,
     /// The header `Trandb-Receipt`.
     pub(crate) receipt: Option<&'a str>,
+    /// The header `Trandb-Database`.
+    pub(crate) database: Option<&'a str>,
     pub(crate) body: &'a [u8],
 }
 
@@ -57,6 +59,7 @@ pub(crate) fn parse_response(input: &[u8]) -> anyhow::Result<Option<HttpResponse
         length: head_bytes + body_bytes,
         status,
         receipt: header("trandb-receipt"),
+        database: header("trandb-database"),
         body,
     }))
 }

@@ -76,7 +76,7 @@ pub trait Codec: Send + Sync {
     /// Appends the encoded `request` to `out`.
     fn encode(&self, request: Request, out: &mut Vec<u8>);
 
-    /// Returns the client that collects the receipts, if writes have ids.
+    /// Returns the client library that the codec imitates, if any.
     fn client(&self) -> Option<&Client> {
         None
     }

@@ -17,6 +17,10 @@ impl PrefixCodec {
 }
 
 impl Codec for PrefixCodec {
+    fn client(&self) -> Option<&Client> {
+        Some(&self.client)
+    }
+
     fn encode(&self, request: Request, out: &mut Vec<u8>) {
         let prefix = KeyPrefix(request.key).text();
         self.client.page(&String::from_utf8_lossy(&prefix), out);
@@ -24,6 +28,7 @@ impl Codec for PrefixCodec {
 
     fn decode(&self, request: Request, input: &[u8]) -> anyhow::Result<Option<Response>> {
         let is_correct = |body: &[u8]| holds_prefix(body, KeyPrefix(request.key), &self.values);
-        Ok(parse_response(input)?.map(|response| response.check(is_correct)))
+        let response = parse_response(input)?.inspect(|it| self.client.note_response(it));
+        Ok(response.map(|response| response.check(is_correct)))
     }
 }

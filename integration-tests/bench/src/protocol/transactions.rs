@@ -244,7 +244,7 @@ impl Codec for TransactionCodec {
             return Ok(None);
         };
         if let Some(client) = &self.client {
-            client.keep_receipt(&response);
+            client.note_response(&response);
         }
         Ok(Some(response.check(|body| self.is_expected(request, body))))
     }

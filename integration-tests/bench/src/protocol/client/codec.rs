@@ -57,7 +57,7 @@ impl Codec for ClientCodec {
         let Some(response) = parse_response(input)? else {
             return Ok(None);
         };
-        self.client.keep_receipt(&response);
+        self.client.note_response(&response);
         let is_correct = |body: &[u8]| match (&self.values, request.operation) {
             (Some(values), Operation::Get) => values.matches(request.key, body),
             _ => response.receipt.is_some() && self.is_commit(body),

@@ -25,6 +25,9 @@ pub(crate) const PYTHON_RECEIPT_BATCH: usize = 256;
 /// Number of receipts that the JavaScript client collects before it sends them.
 const JAVASCRIPT_RECEIPT_BATCH: usize = 256;
 
+/// The value of the header `Trandb-Database` that asks the server for its id.
+const UNKNOWN_DATABASE: &str = "?";
+
 const PYTHON_HEADERS: &str = concat!(
     "User-Agent: trandb-python/",
     env!("CARGO_PKG_VERSION"),
@@ -83,6 +86,8 @@ pub struct Client {
     library: Library,
     /// The line of the header with the token. Empty without a token.
     authorization: String,
+    /// The value of the header `Trandb-Database`.
+    database: Mutex<String>,
     state: Mutex<State>,
 }
 
@@ -107,6 +112,7 @@ impl Client {
         Self {
             library,
             authorization: String::new(),
+            database: Mutex::new(UNKNOWN_DATABASE.to_owned()),
             state: Mutex::default(),
         }
     }
@@ -170,8 +176,11 @@ impl Client {
         self.encode(&["DELETE ", path], None, Body::None, out);
     }
 
-    /// Keeps the receipt of `response`, if it has one.
-    pub(crate) fn keep_receipt(&self, response: &HttpResponse<'_>) {
+    /// Keeps the receipt and the database id of `response`, if it has them.
+    pub(crate) fn note_response(&self, response: &HttpResponse<'_>) {
+        if let Some(database) = response.database {
+            database.clone_into(&mut self.database());
+        }
         if let Some(receipt) = response.receipt {
             let pending = &mut self.state().unacknowledged;
             push_element(&mut pending.receipts, &["\"", receipt, "\""]);
@@ -179,8 +188,9 @@ impl Client {
         }
     }
 
-    /// Drops the pending receipts, so that the client can move to another server.
-    pub(crate) fn drop_receipts(&self) {
+    /// Drops the pending receipts and the database id, so that the client can move to another server.
+    pub(crate) fn forget_server(&self) {
+        UNKNOWN_DATABASE.clone_into(&mut self.database());
         self.state().unacknowledged = Unacknowledged::default();
     }
 
@@ -203,6 +213,10 @@ impl Client {
             self.post("/transactions", &body, out);
         }
         is_due
+    }
+
+    fn database(&self) -> MutexGuard<'_, String> {
+        self.database.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -247,6 +261,7 @@ impl Client {
                 if let Some(length) = &length {
                     push(&["Content-Length: ", length, "\r\n"]);
                 }
+                push(&["Trandb-Database: ", &self.database(), "\r\n"]);
                 push(&[&self.authorization, PYTHON_HEADERS, "\r\n"]);
             }
             Library::JavaScript => {
@@ -257,6 +272,7 @@ impl Client {
                 if is_json {
                     push(&["content-type: application/json\r\n"]);
                 }
+                push(&["trandb-database: ", &self.database(), "\r\n"]);
                 push(&[&self.authorization]);
                 if let Some(length) = &length {
                     push(&["content-length: ", length, "\r\n"]);

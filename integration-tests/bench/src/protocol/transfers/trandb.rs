@@ -85,7 +85,7 @@ impl TransferCodec for TrandbTransferCodec {
         };
         let (status, body) = (response.status, response.body);
         let describe = || format!("unexpected response: {status} {}", first_line(body));
-        self.0.keep_receipt(&response);
+        self.0.note_response(&response);
         let outcome = match status {
             200 => {
                 let accounts = parse_accounts(body, transaction.read_keys());
