@@ -156,6 +156,23 @@ def test_a_silent_write_outlasts_the_refusal_of_its_hedge(server, other, rival, 
     assert statuses == [421]
 
 
+def test_a_hedge_outlasts_the_refusal_of_the_silent_attempt(server, other, rival, hedges):
+    async def answer_in_turn(request, forward):
+        if is_for(other, request):
+            await hedged.wait()
+            response = await forward(request)
+            asyncio.get_running_loop().call_later(0.2, refused.set)
+            return response
+        hedged.set()
+        await refused.wait()
+        return await forward(request)
+
+    hedged, refused = asyncio.Event(), asyncio.Event()
+    options = {"retries": 0, "database": rival.cluster()["database"], "transport": Network(answer_in_turn)}
+    with trandb.Client([other.url, server.url], **PATIENT | options) as db:
+        assert db.get("n") is None
+
+
 def test_another_database_never_settles_a_first_write(server, other, rival):
     def cut_first(request, forward):
         return lose_response(request, forward) if is_for(server, request) else forward(request)
