@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, newId } from "trandb";
 import {
   aborted,
+  databaseAt,
   eventually,
   isReady,
   loseResponse,
@@ -45,10 +46,6 @@ async function startLosable(t) {
     await startEmpty();
   };
   return [endpoint, loseVolume];
-}
-
-async function idOf({ url }) {
-  return (await (await fetch(`${url}/cluster`)).json()).database;
 }
 
 /** Returns the options of a client whose requests go through `handle(url, send, init)`. */
@@ -101,12 +98,13 @@ test("a client learns its database from any response", async (t) => {
   assert.equal(await client.get("missing"), null);
   await client.add("n");
   await client.close();
-  assert.deepEqual(headers, ["?", await idOf(server), await idOf(server)]);
+  const id = await databaseAt(server.url);
+  assert.deepEqual(headers, ["?", id, id]);
 });
 
 test("an id selects the database", async (t) => {
   const [own, other] = await times(2, () => start(t));
-  const [endpoints, database] = [[other.url, own.url], await idOf(own)];
+  const [endpoints, database] = [[other.url, own.url], await databaseAt(own.url)];
   assert.equal(await open(t, endpoints, { database, retries: 0 }).add("n"), 1n);
   assert.equal((await open(t, endpoints, { database, retries: 0 }).stat("n")).size, 1);
   const program = `

@@ -4,6 +4,7 @@ import { createServer } from "node:net";
 import { test } from "node:test";
 import { ConflictError, newId, ResultLostError, UnavailableError, UnknownOutcomeError } from "trandb";
 import {
+  databaseAt,
   intercept,
   listen,
   loseResponse,
@@ -48,7 +49,8 @@ test("a write fails over without a delay", async (t) => {
     requests.length === 1 ? problem(504, "outcome_unknown", { outcome: "unknown" }) : send()
   );
   // Only a retry has a delay, and this client has no retries.
-  const client = open(t, [...await times(2, () => refusingEndpoint(t)), closing, url], { ...options, retries: 0 });
+  const endpoints = [...await times(2, () => refusingEndpoint(t)), closing, url];
+  const client = open(t, endpoints, { ...options, retries: 0, database: await databaseAt(url) });
   assert.equal(await client.add("n"), 1n);
   assert.deepEqual(requests.map(({ body }) => body.id), Array(4).fill(requests[0].body.id));
 });
@@ -189,10 +191,11 @@ test("calls fail over, and stay with the endpoint that responds", async (t) => {
   let gatewayRequests = 0;
   const gateway = createHttpServer((_, response) => (gatewayRequests++, response.writeHead(502).end("Bad Gateway")));
   const [refusing, silent] = [await refusingEndpoint(t), await listen(t, createServer())];
-  const client = open(t, `${refusing}, ${silent}, ${await listen(t, gateway)}, ${url}`, { attemptTimeoutMs: 2000 });
+  const [endpoints, database] = [`${refusing}, ${silent}, ${await listen(t, gateway)}, ${url}`, await databaseAt(url)];
+  const client = open(t, endpoints, { attemptTimeoutMs: 2000, database });
   assert.equal(await client.add("n"), 1n);
 
-  const steady = open(t, [await listen(t, createHttpServer(gateway.listeners("request")[0])), url]);
+  const steady = open(t, [await listen(t, createHttpServer(gateway.listeners("request")[0])), url], { database });
   const before = gatewayRequests;
   for (let round = 0; round < 3; round++) await steady.add("n");
   assert.equal(gatewayRequests, before + 1);

@@ -135,6 +135,11 @@ export async function startCluster(t) {
   });
 }
 
+/** Returns the id of a server's database. A client needs it to take its first write past an endpoint that has failed. */
+export async function databaseAt(url) {
+  return (await (await fetch(`${url}/cluster`)).json()).database;
+}
+
 export function isReady(endpoint) {
   return fetch(`http://${endpoint}/readyz`).then(({ ok }) => ok, () => false);
 }
