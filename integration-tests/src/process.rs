@@ -61,6 +61,7 @@ impl ServerProcess {
         } else {
             &["--listen", "127.0.0.1:0"]
         };
+        keep_data_in_memory(&mut command, flags);
         command
             .args(listen)
             .args(["--log-format", "json"])
@@ -133,6 +134,14 @@ impl ServerProcess {
     }
 }
 
+/// Keeps a server from creating its default data directory in the checkout.
+fn keep_data_in_memory(command: &mut Command, flags: &[&str]) {
+    let has_directory = flags.iter().any(|flag| flag.starts_with("--data-dir"));
+    if !has_directory && command.get_current_dir().is_none() {
+        command.env("TRANDB_IN_MEMORY", "true");
+    }
+}
+
 /// Waits until a child exits. Fails after [`TEST_TIMEOUT`].
 pub async fn wait_for_exit(child: &mut ChildProcess) -> ExitStatus {
     let mut status = None;
@@ -147,6 +156,7 @@ pub async fn wait_for_exit(child: &mut ChildProcess) -> ExitStatus {
 /// Runs the binary until it exits.
 pub async fn run_to_exit(arguments: &[&str], variables: &[(&str, &str)]) -> ProcessOutput {
     let mut command = command_without_trandb_variables(&binary_of_same_profile());
+    keep_data_in_memory(&mut command, arguments);
     command
         .envs(variables.iter().copied())
         .args(arguments)

@@ -6,6 +6,7 @@ mod cluster;
 mod containers;
 mod contract;
 mod data_dir;
+mod defaults;
 mod drivers;
 mod faults;
 mod fuzz_replay;

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 use trandb_config::CommandLine;
+use trandb_security::Secret;
 
 /// Plain values. Each setting must accept at least one of them.
 const VALUES: [&str; 17] = [
@@ -72,7 +73,10 @@ impl Program {
             _ => it,
         });
         let given = format!("{flag}{value}");
-        let rest = self.rest.iter().filter(|it| !it.starts_with(&flag));
+        let is_excluded =
+            |it: &str| flag.starts_with("--peer-secret") && it.starts_with("--peer-tls");
+        let rest = self.rest.iter();
+        let rest = rest.filter(|it| !it.starts_with(&flag) && !is_excluded(it));
         let arguments = ["program", &given].into_iter().chain(rest.copied());
         let matches = trandb_settings::parse(command, arguments.map(OsString::from));
         let matches = matches.map_err(|error| error.to_string())?;
@@ -90,7 +94,12 @@ fn programs() -> [Program; 2] {
                 .config;
             // The debug form hides these values.
             let headers = config.telemetry.otlp_headers.iter();
-            let secrets: Vec<_> = headers.map(|(_, value)| value.as_bytes()).collect();
+            let mut secrets: Vec<_> = headers.map(|(_, value)| value.as_bytes()).collect();
+            for secret in [&config.access.admin_token, &config.access.peer_secret] {
+                if let Some(Secret::Text(text)) = secret {
+                    secrets.push(text.as_bytes());
+                }
+            }
             format!("{config:?} {secrets:?}")
         },
     };

@@ -1,4 +1,4 @@
-//! `trandb-server`: a single in-memory server, or one node of a cluster.
+//! `trandb-server`: a single server, or one node of a cluster.
 
 const _: () = assert!(
     !trandb_database::sync::IS_SCHEDULED,

@@ -23,11 +23,16 @@ use trandb_telemetry::rate::LineLimit;
 /// Beyond this many unfinished handshakes, the oldest is dropped.
 const HANDSHAKES_MAX: usize = 64;
 
+/// The first byte of a TLS handshake. No frame between nodes begins with it.
+const TLS_HANDSHAKE: u8 = 22;
+
 /// Connects to other nodes.
 #[derive(Debug, Clone, Default)]
 pub struct PeerNetwork {
-    /// The certificates, if the nodes use TLS.
+    /// The certificates or the secret, if the nodes use TLS.
     pub tls: Option<Arc<Reloaded<PeerTls>>>,
+    /// Whether connections without TLS are made and accepted too.
+    pub allows_plain: bool,
     /// The hints that bridge outdated DNS answers.
     pub ip_hints: Option<Arc<IpHints>>,
 }
@@ -38,6 +43,7 @@ impl PeerNetwork {
         PeerListener {
             listener,
             tls: self.tls.clone(),
+            allows_plain: self.allows_plain,
             ip_hints: self.ip_hints.clone(),
             handshakes: JoinSet::new(),
             by_age: VecDeque::new(),
@@ -57,6 +63,7 @@ impl Network for PeerNetwork {
         let handshake = connector.connect(stream.peer_addr()?.ip().into(), stream);
         match Box::pin(handshake).await {
             Ok(stream) => Ok(Either::Right(Box::new(stream.into()))),
+            Err(_) if self.allows_plain => Tcp.connect(addr).await.map(Either::Left),
             Err(error) => Err(io::Error::other(format!(
                 "TLS failed ({error}): {}",
                 likely_cause(&error)
@@ -74,6 +81,7 @@ impl Network for PeerNetwork {
 pub struct PeerListener {
     listener: TcpListener,
     tls: Option<Arc<Reloaded<PeerTls>>>,
+    allows_plain: bool,
     ip_hints: Option<Arc<IpHints>>,
     handshakes: JoinSet<(io::Result<MaybeTlsStream>, SocketAddr)>,
     /// The handshakes, oldest first.
@@ -89,10 +97,19 @@ impl PeerListener {
         {
             oldest.abort();
         }
-        let handshake = async move {
-            let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await??;
+        let allows_plain = self.allows_plain;
+        let handshake = timeout(HANDSHAKE_TIMEOUT, async move {
+            let mut first = [0];
+            stream.peek(&mut first).await?;
+            match first {
+                [TLS_HANDSHAKE] => {}
+                _ if allows_plain => return Ok(Either::Left(stream)),
+                _ => return Err(io::Error::other("the peer has begun no handshake")),
+            }
+            let stream = acceptor.accept(stream).await?;
             Ok(Either::Right(Box::new(stream.into())))
-        };
+        });
+        let handshake = async move { handshake.await? };
         self.by_age.push_back(
             self.handshakes
                 .spawn(async move { (handshake.await, from) }),
@@ -138,9 +155,12 @@ impl Accept for PeerListener {
 fn likely_cause(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::InvalidData => {
-            "both nodes need certificates of the same --peer-tls-ca, valid for any --peer-tls-name"
+            "both nodes need the same --peer-secret, or certificates of the same --peer-tls-ca that are valid for any \
+             --peer-tls-name"
         }
-        _ => "the peer has ended, is cut off, or runs without --peer-tls-cert",
+        _ => {
+            "the peer has ended, is cut off, or runs with neither --peer-secret nor --peer-tls-cert"
+        }
     }
 }
 

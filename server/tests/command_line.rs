@@ -212,12 +212,3 @@ fn defaults_expose_nothing_and_outlast_idle_clients() {
     assert_eq!(config.listen.to_string(), "127.0.0.1:8080");
     assert!(config.header_timeout > Duration::from_mins(1));
 }
-
-#[test]
-fn tls_alone_does_not_end_the_warning() {
-    let tls = "--listen 10.0.0.1:1 --tls-cert file --tls-key file";
-    let warning = config(tls).exposure_warning().expect("no tokens");
-    assert!(warning.contains("no --tokens"), "{warning}");
-    let protected = config(&format!("{tls} --tokens file"));
-    assert_eq!(protected.exposure_warning(), None);
-}

@@ -50,7 +50,7 @@ fn get(address: SocketAddr, path: &str) -> String {
 fn assert_serves_with(standard_error: Stdio) {
     let address = free_address();
     let child = Command::new(BINARY)
-        .args(["--listen", &address.to_string()])
+        .args(["--in-memory", "--listen", &address.to_string()])
         .stderr(standard_error)
         .spawn();
     let mut server = Server(child.expect("the binary runs"));
@@ -76,10 +76,10 @@ fn server_survives_a_closed_log_pipe() {
 }
 
 #[test]
-fn plain_start_names_the_page_the_release_and_the_lack_of_a_directory() {
+fn start_names_the_page_the_release_and_the_lack_of_a_directory() {
     let address = free_address();
     let child = Command::new(BINARY)
-        .args(["--listen", &address.to_string()])
+        .args(["--in-memory", "--listen", &address.to_string()])
         .stderr(Stdio::piped())
         .spawn();
     let mut server = Server(child.expect("the binary runs"));
@@ -92,7 +92,7 @@ fn plain_start_names_the_page_the_release_and_the_lack_of_a_directory() {
         }
     }
     assert!(log.contains(&format!("http://{address}/")), "{log}");
-    assert!(log.contains("data is not kept"), "{log}");
+    assert!(log.contains("in memory only"), "{log}");
 
     let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("PROGRAM_COMMIT"));
     let fields = format!(r#""version":"{version}","commit":"{commit}""#);
@@ -112,7 +112,7 @@ fn systemd_learns_that_the_server_is_ready() {
         .set_read_timeout(Some(START_TIMEOUT))
         .expect("not 0");
     let child = Command::new(BINARY)
-        .args(["--listen", &address.to_string()])
+        .args(["--in-memory", "--listen", &address.to_string()])
         .env("NOTIFY_SOCKET", &path)
         .stderr(Stdio::null())
         .spawn();

@@ -10,6 +10,7 @@ use trandb_integration_tests::{
     process::{run_cli, run_to_exit},
     raw_http::{Request, send_request},
 };
+use trandb_security::Secret;
 use trandb_server::tls::{PeerNetwork, PeerTls};
 
 use super::{
@@ -217,6 +218,64 @@ async fn required_name_keeps_out_others_of_the_same_issuer() {
     ));
 }
 
+#[tokio::test]
+async fn nodes_need_the_same_secret_unless_both_allow_plain_peers() {
+    let (old, new) = ("0123456789abcdef", "fedcba9876543210");
+    let with = |secrets: &str| PeerNetwork {
+        tls: Some(PeerTls::start_with_secret(Secret::Text(secrets.into())).expect("valid")),
+        ..PeerNetwork::default()
+    };
+    let (member, stranger, plain) = (with(old), with(new), PeerNetwork::default());
+    let adopting = PeerNetwork {
+        allows_plain: true,
+        ..member.clone()
+    };
+    let (before, after) = (
+        with(&format!("{old} {new}")),
+        with(&format!("{new}\n{old}")),
+    );
+    for (one, other, expected) in [
+        (&member, &member, true),
+        (&member, &stranger, false),
+        (&member, &adopting, true),
+        (&adopting, &plain, true),
+        // The steps that replace a secret.
+        (&member, &before, true),
+        (&before, &after, true),
+        (&after, &stranger, true),
+        // The stranger accepts the member, so only the member's checks can keep it out.
+        (&member, &after, false),
+    ] {
+        assert_eq!(connects(one, other).await, expected, "{one:?} {other:?}");
+        assert_eq!(connects(other, one).await, expected, "{other:?} {one:?}");
+    }
+    assert!(!connects(&plain, &member).await && !connects(&member, &plain).await);
+}
+
+/// Returns whether a frame gets through. Like a node, the listener closes a connection that begins otherwise.
+async fn connects(from: &PeerNetwork, to: &PeerNetwork) -> bool {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = socket.local_addr().expect("bound").to_string();
+    let mut listener = to.listen(socket);
+    let until_closed = async {
+        let mut stream = from.connect(&address).await?;
+        stream.write_u32(7).await?;
+        stream.read_to_end(&mut Vec::new()).await
+    };
+    let received = async {
+        while let Ok((mut stream, _)) = listener.accept().await
+            && stream.read_u32().await.ok() != Some(7)
+        {}
+    };
+    tokio::select! {
+        biased;
+        () = received => true,
+        _ = until_closed => false,
+    }
+}
+
 fn network(secrets: &Secrets, name: Option<&'static str>) -> PeerNetwork {
     let path = |name| secrets.flags(name).remove(0).into();
     let name = name.map(|name| name.try_into().expect("a name"));
@@ -228,25 +287,7 @@ fn network(secrets: &Secrets, name: Option<&'static str>) -> PeerNetwork {
     );
     PeerNetwork {
         tls: Some(tls.expect("valid")),
-        ip_hints: None,
-    }
-}
-
-/// Returns whether the listener yields the connection, or the connection ends first.
-async fn connects(from: &PeerNetwork, to: &PeerNetwork) -> bool {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-
-    let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = socket.local_addr().expect("bound").to_string();
-    let mut listener = to.listen(socket);
-    let until_closed = async {
-        let mut stream = from.connect(&address).await?;
-        stream.write_all(b"hello, node").await?;
-        stream.read_to_end(&mut Vec::new()).await
-    };
-    tokio::select! {
-        accepted = listener.accept() => accepted.is_ok(),
-        _ = until_closed => false,
+        ..PeerNetwork::default()
     }
 }
 

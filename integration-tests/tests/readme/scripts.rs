@@ -174,7 +174,7 @@ fn archive_restores_an_earlier_moment() {
 #[test]
 fn mirror_starts_over_and_is_promoted() {
     let script = "
-        for address in main:8080 standby:8080; do trandb-server --listen $address & ready $address; done
+        for address in main:8080 standby:8080; do trandb-server --in-memory --listen $address & ready $address; done
         mirrored() { for step in \"get $1\" 'mirror status'; do await trandb --endpoint standby:8080 $step; done; }
         trandb --endpoint main:8080 put first 1
         @start mirror --to
@@ -237,7 +237,8 @@ fn single_server_becomes_a_cluster_and_changes() {
 #[test]
 fn cluster_accepts_the_partitions() {
     let script = "
-        trandb-server --name n1 --peer-listen n1:8081 --bootstrap-expect 1 &
+        trandb-server --shards 1 & ready; kill $!; wait
+        trandb-server --name n1 --data-dir trandb-data --peer-listen n1:8081 --bootstrap-expect 1 &
         ready
         @line cluster reshard
         trandb cluster status --json > status || [ $? = 5 ]

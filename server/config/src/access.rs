@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use clap::Args;
+use clap::{Args, builder::TypedValueParser as _};
 use reqwest::Url;
 use rustls::pki_types::DnsName;
 use trandb_security::{
-    AccessControl, AuditLog, OriginPolicy, Tokens,
+    AccessControl, AuditLog, OriginPolicy, Secret, Tokens,
     tls::{ClientTls, PeerTls, Tls},
 };
 
@@ -74,6 +74,38 @@ pub struct AccessFlags {
     #[arg(long, env = "TRANDB_PEER_TLS_NAME", value_name = "NAME", requires = "peer_tls_cert", value_parser = dns_name)]
     pub peer_tls_name: Option<DnsName<'static>>,
 
+    /// A secret of at least 16 characters that all nodes share. They prove it without sending it, and encrypt their
+    /// traffic with it. Prefer the variable or the file, since other users of the machine can see a flag
+    #[arg(long, env = "TRANDB_PEER_SECRET", hide_env_values = true, value_name = "SECRET",
+        value_parser = trandb_settings::trimmed().map(Secret::Text),
+        conflicts_with_all = ["peer_secret_file", "peer_tls_cert"])]
+    pub peer_secret: Option<Secret>,
+
+    /// File with the --peer-secret. A node also accepts the secrets on further lines, so that you can replace one
+    #[arg(
+        long,
+        env = "TRANDB_PEER_SECRET_FILE",
+        value_name = "FILE",
+        conflicts_with = "peer_tls_cert"
+    )]
+    pub peer_secret_file: Option<PathBuf>,
+
+    /// Also talk to nodes without --peer-secret or peer TLS, while a running cluster adopts one of them. Anyone who
+    /// reaches the peer port can act as a node meanwhile
+    #[arg(long, env = "TRANDB_ALLOW_PLAIN_PEERS", value_parser = crate::words::switch)]
+    pub allow_plain_peers: bool,
+
+    /// Require a token, and give this one all rights. It has at least 16 characters. Prefer the variable or the file,
+    /// since other users of the machine can see a flag
+    #[arg(long, env = "TRANDB_ADMIN_TOKEN", hide_env_values = true, value_name = "TOKEN",
+        value_parser = trandb_settings::trimmed().map(Secret::Text), conflicts_with = "admin_token_file")]
+    #[arg(help_heading = headings::ESSENTIALS)]
+    pub admin_token: Option<Secret>,
+
+    /// File with the --admin-token
+    #[arg(long, env = "TRANDB_ADMIN_TOKEN_FILE", value_name = "FILE")]
+    pub admin_token_file: Option<PathBuf>,
+
     /// Require a token that is listed in this file. `trandb token new` creates tokens and their entries
     #[arg(long, env = "TRANDB_TOKENS", value_name = "FILE")]
     #[arg(help_heading = headings::ESSENTIALS)]
@@ -87,9 +119,24 @@ pub struct AccessFlags {
     #[arg(long, env = "TRANDB_AUDIT_LOG", value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
-    /// Do not warn about missing TLS or tokens
+    /// Start on an address other than loopback without credentials, so that anyone who reaches a port has all rights.
+    /// Credentials that are set still apply
     #[arg(long, env = "TRANDB_INSECURE", value_parser = crate::words::switch)]
     pub insecure: bool,
+}
+
+impl AccessFlags {
+    /// Returns the admin token, from either of its flags.
+    pub(crate) fn admin_token(&self) -> Option<Secret> {
+        let file = self.admin_token_file.clone().map(Secret::File);
+        self.admin_token.clone().or(file)
+    }
+
+    /// Returns the secret of the nodes, from either of its flags.
+    pub(crate) fn peer_secret(&self) -> Option<Secret> {
+        let file = self.peer_secret_file.clone().map(Secret::File);
+        self.peer_secret.clone().or(file)
+    }
 }
 
 fn dns_name(text: &str) -> Result<DnsName<'static>, &'static str> {
@@ -113,6 +160,7 @@ impl Config {
     /// Loads the files of access control, and starts the tasks that follow them.
     pub fn start_access_control(&self) -> anyhow::Result<AccessControl> {
         let flags = self.access.clone();
+        let (admin_token, peer_secret) = (flags.admin_token(), flags.peer_secret());
         let clients = flags
             .tls_cert
             .zip(flags.tls_key)
@@ -124,6 +172,9 @@ impl Config {
             .map(|((certificate, key), ca)| {
                 PeerTls::start(certificate, key, ca, flags.peer_tls_name)
             });
+        let peers = peers.or_else(|| peer_secret.map(PeerTls::start_with_secret));
+        let tokens = (flags.tokens.is_some() || admin_token.is_some())
+            .then(|| Tokens::start(flags.tokens, admin_token));
         let tls = Tls {
             clients: clients.transpose().context("TLS for clients")?,
             peers: peers.transpose().context("TLS between nodes")?,
@@ -136,16 +187,9 @@ impl Config {
         Ok(AccessControl {
             origins: OriginPolicy {
                 allowed: flags.cors_origin,
-                suspects_rebinding: self.allowed_hosts.is_empty()
-                    && flags.tokens.is_none()
-                    && tls.clients.is_none(),
             },
             tls,
-            tokens: flags
-                .tokens
-                .map(Tokens::start)
-                .transpose()
-                .context("--tokens")?,
+            tokens: tokens.transpose().context("tokens")?,
             audit: flags
                 .audit_log
                 .as_deref()
@@ -154,72 +198,11 @@ impl Config {
                 .context("--audit-log")?,
         })
     }
-
-    /// Returns a warning if other machines can reach a port that lacks protection.
-    pub fn exposure_warning(&self) -> Option<String> {
-        let flags = &self.access;
-        let member = self.cluster.member_config(self.listen).ok().flatten();
-        let clients_reach = !self.listen.ip().is_loopback();
-        let peers_reach = member.is_some_and(|member| !member.peer_listen.ip().is_loopback());
-        let gaps = [
-            (
-                clients_reach && flags.tokens.is_none() && flags.tls_client_ca.is_none(),
-                "read and write all keys (no --tokens)",
-            ),
-            (
-                clients_reach && flags.tls_cert.is_none(),
-                "intercept requests (no --tls-cert)",
-            ),
-            (
-                peers_reach && flags.peer_tls_cert.is_none(),
-                "act as nodes (no --peer-tls-cert)",
-            ),
-        ];
-        let gaps: Vec<_> = gaps
-            .into_iter()
-            .filter_map(|(is_open, gap)| is_open.then_some(gap))
-            .collect();
-        (!flags.insecure && !gaps.is_empty()).then(|| {
-            format!(
-                "other machines on the network can {}; --insecure silences this warning",
-                gaps.join(" and ")
-            )
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-
     use super::*;
-    use crate::CommandLine;
-
-    #[test]
-    fn warning_names_each_missing_protection() {
-        for (flags, expected) in [
-            ("--listen 127.0.0.1:1", ""),
-            ("--listen 0.0.0.0:1 --insecure", ""),
-            ("--listen 0.0.0.0:1", "--tokens --tls-cert"),
-            ("--listen 10.0.0.1:1 --tokens t", "--tls-cert"),
-            (
-                "--listen [::]:1 --tls-cert c --tls-key k --tls-client-ca a",
-                "",
-            ),
-            (
-                "--name n --peers n:2 --peer-listen 10.0.0.1:2",
-                "--peer-tls-cert",
-            ),
-        ] {
-            let line = CommandLine::parse_from(["server"].into_iter().chain(flags.split(' ')));
-            let warning = line.config.exposure_warning().unwrap_or_default();
-            let named: Vec<_> = warning
-                .split(['(', ')'])
-                .filter_map(|part| part.strip_prefix("no "))
-                .collect();
-            assert_eq!(named.join(" "), expected, "{flags}");
-        }
-    }
 
     #[test]
     fn origins_are_normalized() {

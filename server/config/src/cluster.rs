@@ -38,7 +38,7 @@ pub struct ClusterFlags {
     pub join: Vec<String>,
 
     /// Create a new cluster once this many nodes, including this node, have found each other. Without this flag the
-    /// node joins an existing cluster
+    /// node joins an existing cluster. The number 1 needs the data directory of a single server
     #[arg(long, env = "TRANDB_BOOTSTRAP_EXPECT", value_name = "NUMBER",
         value_parser = clap::value_parser!(u8).range(1..=15))]
     pub bootstrap_expect: Option<u8>,
@@ -49,7 +49,7 @@ pub struct ClusterFlags {
         value_parser = clap::value_parser!(u8).range(1..=i64::from(trandb_common::limits::REPLICAS_MAX)))]
     pub replicas: Option<u8>,
 
-    /// The node's unique name; a node that starts without data replaces the member of the same name
+    /// The node's unique name; a node that starts without data replaces the member of that name, once it has stopped
     #[arg(long, env = "TRANDB_NAME", value_name = "NAME")]
     pub name: Option<String>,
 

@@ -39,8 +39,15 @@ fn settings(config: &Config) -> BTreeMap<String, String> {
         ("insecure", config.access.insecure.to_string()),
         ("partition", config.partition.join(",")),
     ];
-    if config.testing.testing {
-        all.push(("testing", true.to_string()));
+    let access = &config.access;
+    for (name, is_set, shown) in [
+        ("testing", config.testing.testing, "true"),
+        ("in-memory", config.data.in_memory, "true"),
+        ("allow-plain-peers", access.allow_plain_peers, "true"),
+        ("admin-token", access.admin_token().is_some(), "set"),
+        ("peer-secret", access.peer_secret().is_some(), "set"),
+    ] {
+        all.extend(is_set.then(|| (name, shown.to_owned())));
     }
     let peer_name = config.access.peer_tls_name.as_ref();
     for (name, value) in [
@@ -128,5 +135,14 @@ mod tests {
             assert_eq!(shown.get(name).map(String::as_str), Some(value), "{name}");
         }
         assert_eq!(shown.get("cors-origin"), None, "it is not set");
+    }
+
+    #[test]
+    fn secrets_are_not_shown() {
+        let flags = ["", "--admin-token=hidden", "--peer-secret=hidden"];
+        let config = CommandLine::parse_from(flags).config;
+        let shown = format!("{:?} {config:?}", settings(&config));
+        assert!(shown.contains(r#""peer-secret": "set""#), "{shown}");
+        assert!(!shown.contains("hidden"), "{shown}");
     }
 }

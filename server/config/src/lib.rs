@@ -10,6 +10,7 @@ mod diagnostics;
 pub mod faults;
 mod headings;
 mod memory;
+mod protection;
 mod telemetry;
 mod testing;
 mod variables;
@@ -37,7 +38,7 @@ pub use self::{
     memory::{ByteLimits, IN_FLIGHT_LIMIT_MIN, MEMORY_LIMIT_MIN, MemoryLimit},
     telemetry::TelemetryFlags,
     testing::TestingFlags,
-    variables::unknown_variables,
+    variables::Variables,
 };
 
 /// The command line of `trandb-server`.
@@ -47,10 +48,10 @@ pub use self::{
     version,
     about = "An in-memory key-value database over HTTP",
     long_about = "An in-memory key-value database over HTTP.\n\n\
-        Without flags it listens on 127.0.0.1:8080 and keeps all data in the memory of this \
-        process, so that the data is lost when it ends. With --data-dir the data survives. With \
-        --peers the server is a node of a cluster. Each flag can also be set by the environment \
-        variable shown with it; the flag takes precedence.\n\n\
+        Without flags it listens on 127.0.0.1:8080, and keeps its data in the folder trandb-data. On \
+        another address it needs --admin-token, --tokens or --insecure. With --peers the server is a \
+        node of a cluster. Each flag can also be set by the environment variable shown with it; the \
+        flag takes precedence.\n\n\
         Try:\n  \
         curl -X PUT --data-binary hello http://127.0.0.1:8080/keys/greeting\n  \
         curl http://127.0.0.1:8080/keys/greeting",
@@ -61,7 +62,7 @@ pub use self::{
         0   ended by a signal\n  \
         1   the server could not start, or a second signal ended it\n  \
         2   unknown or invalid arguments\n  \
-        74  the disk of --data-dir failed"
+        74  the disk of the data directory failed"
 )]
 pub struct CommandLine {
     /// The subcommand; without one the binary serves.
@@ -88,8 +89,10 @@ impl CommandLine {
     pub fn try_from_args(
         arguments: impl IntoIterator<Item = OsString>,
     ) -> Result<Self, clap::Error> {
-        let matches = trandb_settings::parse(Self::command(), arguments)?;
+        let command = variables::without_link_name(Self::command());
+        let matches = trandb_settings::parse(command, arguments)?;
         let mut line = Self::from_arg_matches(&matches)?;
+        line.config.choose_data_dir();
         line.has_listen_flag = matches.value_source("listen") == Some(ValueSource::CommandLine);
         if matches.value_source("connections_max") == Some(ValueSource::DefaultValue) {
             line.config.fit_connections_to_memory();
@@ -199,11 +202,11 @@ pub struct Config {
     #[arg(help_heading = headings::RESOURCES)]
     pub in_flight_limit: Option<ByteSize>,
 
-    /// Host names to accept in the Host header, separated by commas; * accepts any name. IP addresses and localhost are
-    /// always accepted
+    /// Host names to accept in the Host header, separated by commas; * accepts any name. IP addresses and names
+    /// without a dot are always accepted
     ///
-    /// By default, a server on a loopback address accepts no other name, which protects it from web pages in a local
-    /// browser. A server on any other address accepts all names by default.
+    /// By default, a server without credentials accepts no other name, which protects it from web pages in a browser. A
+    /// server with credentials accepts all names by default.
     #[arg(long, env = "TRANDB_ALLOWED_HOSTS", value_name = "NAMES", value_delimiter = ',',
         value_parser = host_name)]
     #[arg(help_heading = headings::CONNECTIONS)]
@@ -321,7 +324,7 @@ impl From<&Config> for connection::Settings {
     fn from(config: &Config) -> Self {
         Self {
             connections_max: config.connections_max as usize,
-            allowed_hosts: config.allowed_hosts.clone(),
+            allowed_hosts: config.host_names(),
             header_timeout: config.header_timeout,
             write_timeout: config.write_timeout,
             drain_delay: config.drain_delay,
@@ -409,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn help_begins_with_five_flags_and_gives_each_flag_a_subject() {
+    fn help_begins_with_the_essentials_and_gives_each_flag_a_subject() {
         let command = CommandLine::command();
         let flags_under = |heading| {
             let arguments = command.get_arguments();
@@ -421,7 +424,7 @@ mod tests {
         let first = all.find_map(clap::Arg::get_help_heading);
         assert_eq!(
             flags_under(first),
-            "listen data-dir backup-dir memory-limit tokens"
+            "listen data-dir in-memory backup-dir memory-limit admin-token tokens"
         );
         assert_eq!(flags_under(Some("Testing")), "load testing testing-faults");
         assert_eq!(flags_under(None), "");

@@ -15,13 +15,13 @@ use crate::faults::FaultRates;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Testing")]
 pub struct TestingFlags {
-    /// Load the keys of this file at startup, in the format of `trandb export`; `-` means standard input. Only a single
-    /// server without --data-dir can load a file
+    /// Load the keys of this file at startup, in the format of `trandb export`; `-` means standard input. Implies --in-memory,
+    /// and needs a single server
     #[arg(long, env = "TRANDB_LOAD", value_name = "FILE", value_parser = PathBufValueParser::new().map(file_or_stdin))]
     pub load: Option<PathBuf>,
 
     /// Act as a test double, never for real data: requests may ask for faults with the header
-    /// Trandb-Test, and POST /testing/reset removes all keys
+    /// Trandb-Test, and POST /testing/reset removes all keys. Implies --insecure, and --in-memory unless --data-dir is set
     #[arg(long, env = "TRANDB_TESTING", value_parser = crate::words::switch)]
     pub testing: bool,
 

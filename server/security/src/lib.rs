@@ -11,6 +11,7 @@ mod fair_shares;
 mod metrics;
 mod origins;
 pub mod reload;
+mod secret;
 mod tarpit;
 pub mod tls;
 mod token_cache;
@@ -26,6 +27,7 @@ pub use self::{
     audit::{AuditEntry, AuditLog, AuditedClaim},
     fair_shares::{Share, Turn, Unfinished},
     origins::{Cors, OriginPolicy},
+    secret::Secret,
     tarpit::{Penalty, Tarpit},
     token_cache::TokenCache,
     tokens::{Admission, Principal, Right, Token, Tokens, unauthorized},

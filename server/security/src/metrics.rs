@@ -17,7 +17,12 @@ impl AccessControl {
                 "client",
                 clients.as_ref().map(|tls| tls.get().expiry.as_secs()),
             ),
-            ("peer", peers.as_ref().map(|tls| tls.get().expiry.as_secs())),
+            (
+                "peer",
+                peers
+                    .as_ref()
+                    .and_then(|tls| Some(tls.get().expiry?.as_secs())),
+            ),
         ];
         if let Some(gauges) = gauges("listener", expiries) {
             registry.register_with_unit(

@@ -2,8 +2,6 @@
 //!
 //! Browsers set `Origin` and `Sec-Fetch-*`, and pages cannot change them. Programs send neither, and pass.
 
-use std::net::Ipv4Addr;
-
 use http::{
     HeaderMap, HeaderValue, Method,
     header::{
@@ -13,7 +11,7 @@ use http::{
     },
     request,
 };
-use trandb_common::{ErrorCode, Problem};
+use trandb_common::Problem;
 
 use super::forbidden;
 
@@ -24,9 +22,6 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 pub struct OriginPolicy {
     /// The origins of `--cors-origin`, in lower case. `*` allows all.
     pub allowed: Vec<String>,
-    /// Whether the server accepts any host name from any client. A page that has rebound its name to this
-    /// server then has the server's origin. So only pages at an address or at localhost count as its own.
-    pub suspects_rebinding: bool,
 }
 
 /// A request of an allowed foreign page.
@@ -73,26 +68,11 @@ impl OriginPolicy {
             {
                 Ok(None)
             }
-            (None, Some(page)) if header(HOST.as_str()) == Some(page) => {
-                self.check_rebinding(page).map(|()| None)
-            }
+            (None, Some(page)) if header(HOST.as_str()) == Some(page) => Ok(None),
             _ => Err(Box::new(forbidden(
                 "A web page of another origin sent this request. To allow that page, start the server with --cors-origin.",
             ))),
         }
-    }
-
-    fn check_rebinding(&self, authority: &str) -> Result<(), Box<Problem>> {
-        let host = authority.split(':').next().unwrap_or_default();
-        let is_address = host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
-        if !self.suspects_rebinding || is_address || host == "localhost" {
-            return Ok(());
-        }
-        let detail = format!(
-            "This server does not know that {host:?} is its name. This request changed nothing. Open the page \
-             by its address, or start the server with --allowed-hosts or --tokens."
-        );
-        Err(Box::new(Problem::new(ErrorCode::HostNotAllowed, detail)))
     }
 }
 
@@ -120,7 +100,6 @@ mod tests {
     fn only_own_and_allowed_pages_pass() {
         let policy = OriginPolicy {
             allowed: vec!["https://app.example".to_owned()],
-            suspects_rebinding: true,
         };
         for (request, expected) in [
             ("PUT host=db.example", "passes"),
@@ -150,10 +129,6 @@ mod tests {
             (
                 "POST origin=null sec-fetch-site=cross-site sec-fetch-dest=document",
                 "forbidden",
-            ),
-            (
-                "PUT host=rebound.example:80 origin=http://rebound.example:80",
-                "host_not_allowed",
             ),
         ] {
             let (method, headers) = request.split_once(' ').unwrap();

@@ -65,6 +65,9 @@ impl<T: Send + Sync + 'static> Reloaded<T> {
     ) -> anyhow::Result<Arc<Self>> {
         let contents = read(&paths);
         let reloaded = Arc::new(Self::fixed(parse(files(&contents)?, Load::First)?));
+        if paths.is_empty() {
+            return Ok(reloaded);
+        }
         tokio::spawn(Self::follow(
             Arc::downgrade(&reloaded),
             setting,

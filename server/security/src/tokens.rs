@@ -23,6 +23,7 @@ use super::{Audience, forbidden};
 use crate::{
     fair_shares::{Share, Shares},
     reload::{Reloaded, TextFile},
+    secret::{self, Secret},
 };
 
 /// For rate limits, this many bytes of a body count as one request. Both take about the same time.
@@ -31,7 +32,10 @@ const BYTES_PER_REQUEST: u64 = 4 * 1024;
 /// The longest time for which earlier requests block a token.
 const DEBT_MAX: Duration = Duration::from_mins(1);
 
-/// The content of `--tokens`.
+/// The name of the token of `--admin-token`.
+const ADMIN_NAME: &str = "admin";
+
+/// The tokens of `--tokens` and `--admin-token`.
 #[derive(Debug)]
 pub struct Tokens {
     by_hash: HashMap<TokenHash, Arc<Token>>,
@@ -40,11 +44,28 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Loads the file, and follows its changes.
-    pub fn start(path: PathBuf) -> anyhow::Result<Arc<Reloaded<Self>>> {
-        let shares = RefCell::new(Shares::default());
-        Reloaded::start("tokens", vec![path], move |files, _| {
-            let tokens = Self::of(Self::parse(files)?, &shares.borrow());
+    /// Loads the token `file` and the `admin` token, and follows the changes of their files.
+    pub fn start(
+        file: Option<PathBuf>,
+        admin: Option<Secret>,
+    ) -> anyhow::Result<Arc<Reloaded<Self>>> {
+        let (shares, has_file) = (RefCell::new(Shares::default()), file.is_some());
+        let admin_file = admin.as_ref().and_then(Secret::path);
+        let paths = file.into_iter().chain(admin_file).collect();
+        Reloaded::start("tokens", paths, move |files, _| {
+            let listed = files.first().filter(|_| has_file).map(Self::parse);
+            let mut entries = listed.transpose()?.unwrap_or_default();
+            if let Some(token) = admin.as_ref().map(|admin| admin.text(files)) {
+                secret::check("the admin token", token)?;
+                entries.push(TokenEntry {
+                    admin: true,
+                    ..TokenEntry::new(ADMIN_NAME, token)
+                });
+            }
+            if entries.is_empty() {
+                tracing::warn!("--tokens has no token: all clients are refused");
+            }
+            let tokens = Self::of(entries, &shares.borrow());
             shares.replace(Arc::clone(&tokens.shares));
             Ok(tokens)
         })
@@ -55,12 +76,8 @@ impl Tokens {
         Arc::new(Reloaded::fixed(Self::of(entries, &[])))
     }
 
-    fn parse(files: &[TextFile]) -> anyhow::Result<Vec<TokenEntry>> {
-        let TextFile { path, text } = &files[0];
+    fn parse(TextFile { path, text }: &TextFile) -> anyhow::Result<Vec<TokenEntry>> {
         let entries = token_file::parse(text).with_context(|| path.display().to_string())?;
-        if entries.is_empty() {
-            tracing::warn!("--tokens has no token: all clients are refused");
-        }
         for warning in entries.iter().flat_map(TokenEntry::warnings) {
             tracing::warn!("--tokens: {warning}");
         }

@@ -19,7 +19,9 @@ use trandb_telemetry::{
 };
 use trandb_trace::Recorder;
 
-use super::{App, charges::Charges, event_source::RefusalAsEvent, table, watch_tickets};
+use super::{
+    App, charges::Charges, database_id, event_source::RefusalAsEvent, table, watch_tickets,
+};
 use crate::testing::Testing;
 
 /// The settings of the layers.
@@ -143,6 +145,10 @@ impl<S: Shards> App<S> {
         audience: Audience,
         principal: Principal,
     ) -> HandlerFuture {
+        let database_id = match database_id::check(&self.inner.database, &head.headers, audience) {
+            Ok(id) => id,
+            Err(rejection) => return rejected(rejection),
+        };
         let observation = match audience {
             Audience::KeyUsers => {
                 self.inner
@@ -164,6 +170,11 @@ impl<S: Shards> App<S> {
         };
         if let Some(charges) = charges {
             handler = charges.wrap(handler);
+        }
+        if let Some(id) = database_id {
+            handler = after(handler, |response| {
+                response.headers_mut().insert(database_id::HEADER, id);
+            });
         }
         match observation {
             Some(observation) => Box::pin(observe(handler, observation)),

@@ -11,6 +11,7 @@ mod admin;
 mod backup;
 mod charges;
 mod claims;
+mod database_id;
 mod diagnostics;
 mod event_source;
 mod faults;

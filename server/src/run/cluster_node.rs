@@ -18,7 +18,7 @@ use trandb_database::{
     Database, ceiling::Ceiling, clock::new_epoch, transactions::TransactionContext,
 };
 use trandb_engine::Layout;
-use trandb_startup::node::{exit_error, log_joined, node_config, open_node};
+use trandb_startup::node::{exit_error, forbid_lone_founding, log_joined, node_config, open_node};
 use trandb_storage::Fsync;
 use trandb_telemetry::logging;
 
@@ -46,21 +46,18 @@ pub(super) async fn serve_cluster_node(
     }
     let stored = directory.map(|directory| open_node(config, limits, &node_config, directory));
     let stored = stored.transpose()?;
+    forbid_lone_founding(&mut node_config, stored.as_ref())?;
     let expected = stored.as_ref().and_then(StoredNode::founding_layout);
     let fits_flag =
         |founding: &Layout| config.shards.is_none_or(|flag| is_doubled(*founding, flag));
     let expected = expected.filter(fits_flag).unwrap_or(config.layout());
-    if stored.is_none() {
-        info!(
-            "data is not kept on this node: it is lost when a majority stops. Use --data-dir to keep it"
-        );
-    }
     let listener = TcpListener::bind(peer_listen)
         .await
         .with_context(|| format!("cannot listen for peers on {peer_listen}"))?;
     info!(address = %listener.local_addr()?, name, "listening for peers");
     let network = PeerNetwork {
         tls: layers.access.tls.peers.clone(),
+        allows_plain: config.access.allow_plain_peers,
         ip_hints: IpHints::for_node_at(&node_config.info.peer_addr),
     };
     let listener = network.listen(listener);

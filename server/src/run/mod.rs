@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use clap::error::ErrorKind;
 use tokio::runtime::{self, Runtime};
 use tracing::{info, warn};
-use trandb_config::{ByteLimits, Command, CommandLine, Config, unknown_variables};
+use trandb_config::{ByteLimits, Command, CommandLine, Config, Variables};
 use trandb_database::{
     Database,
     ceiling::{Ceiling, Measure},
@@ -77,7 +77,10 @@ pub fn main() -> ExitCode {
 
 fn run(mut config: Config) -> anyhow::Result<()> {
     logging::start(&config.log, config.log_format)?;
-    for variable in unknown_variables(std::env::vars_os().map(|(name, _)| name)) {
+    log_data_place(&config)?;
+    let variables = Variables::from_iter(std::env::vars_os());
+    config.check_protection(&variables)?;
+    for variable in variables.unknown() {
         warn!(variable, "unknown setting: see --help");
     }
     match rlimit::increase_nofile_limit(u64::MAX) {
@@ -87,6 +90,17 @@ fn run(mut config: Config) -> anyhow::Result<()> {
     runtime(config.threads)
         .context("the runtime could not be started")?
         .block_on(serve(&config))
+}
+
+/// Writes the first line of the log.
+fn log_data_place(config: &Config) -> anyhow::Result<()> {
+    if let Some((path, _)) = config.data.directory()? {
+        let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
+        info!(path = %path.display(), "the data is kept in a directory");
+    } else {
+        info!("the data is in memory only: this process loses it when it stops");
+    }
+    Ok(())
 }
 
 /// Lowers the limit of connections to what the limit of open files permits.
@@ -166,7 +180,6 @@ async fn serve_in_memory(
     (limits, ceiling): (ByteLimits, Arc<Ceiling>),
     layers: &Layers,
 ) -> anyhow::Result<()> {
-    info!("data is not kept: it is lost when the server stops. Use --data-dir to keep it");
     let memory = Arc::new(MemoryBudget::under(ceiling, limits.memory_limit));
     let shards = LocalShards::new(config.layout(), new_epoch(), memory);
     task::spawn(shards.clone().run_shedding());

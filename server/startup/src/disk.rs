@@ -17,6 +17,8 @@ pub fn open_directory(config: &Config, path: &Path) -> anyhow::Result<DataDir> {
         &config.backup.dir,
         &access.audit_log,
         &access.tokens,
+        &access.admin_token_file,
+        &access.peer_secret_file,
         &access.tls_cert,
         &access.tls_key,
         &access.tls_client_ca,
@@ -25,7 +27,15 @@ pub fn open_directory(config: &Config, path: &Path) -> anyhow::Result<DataDir> {
         &access.peer_tls_ca,
     ];
     let own_paths: Vec<_> = own_paths.into_iter().filter_map(Option::as_deref).collect();
-    Ok(DataDir::open_beside(path, &own_paths)?)
+    DataDir::open_beside(path, &own_paths).map_err(|error| {
+        if !config.data.is_default || error.is_damage() {
+            return error.into();
+        }
+        anyhow::anyhow!(
+            "{error}. This is the default data directory. Choose another with --data-dir DIRECTORY, or keep no data \
+             on disk with --in-memory"
+        )
+    })
 }
 
 /// Ends the process at once if the journal fails: the disk no longer has what is in memory.
@@ -76,8 +86,8 @@ pub fn with_remedy(error: anyhow::Error, directory: &Path, owner: Owner) -> anyh
     }
     let command = set_aside_command(directory);
     let refill = match owner {
-        Owner::Node => "with other nodes in --peers and without `--bootstrap-expect 1`, the node then rebuilds itself from its \
-             peers. If it had no peers, restore a backup"
+        Owner::Node => "with other nodes in --peers, the node then rebuilds itself from them. If it had no peers, \
+             start a single server and restore a backup"
             .to_owned(),
         Owner::SingleServer => format!(
             "then restore a backup with `trandb restore FILE`. To start with what is left instead, run \

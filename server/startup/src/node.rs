@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use tokio::time::Instant;
 use tracing::{info, warn};
 use trandb_cluster::{
@@ -68,6 +68,30 @@ fn load(directory: &DataDir, fsync: Fsync, config: &node::Config) -> anyhow::Res
     info!(milliseconds = began.elapsed().as_millis(), "data loaded");
     tokio::spawn(disk::exit_on_failure(Arc::clone(stored.journal())));
     Ok(stored)
+}
+
+/// Lets a node with `--bootstrap-expect 1` only join, since [`open_node`] has founded its cluster if it was to found one.
+/// Otherwise a founder that has lost its disk would found a second cluster.
+///
+/// # Errors
+///
+/// The node has neither a cluster nor peers.
+pub fn forbid_lone_founding(
+    config: &mut node::Config,
+    stored: Option<&StoredNode>,
+) -> anyhow::Result<()> {
+    if config.bootstrap_expect != 1 {
+        return Ok(());
+    }
+    config.bootstrap_expect = JOIN_ONLY;
+    let has_peers = config.seeds.iter().any(|it| *it != config.info.peer_addr);
+    ensure!(
+        has_peers || stored.is_some_and(StoredNode::has_cluster),
+        "--bootstrap-expect 1 founds a cluster only from the data directory of a single server, and this node has no \
+         data. If it belongs to a cluster, name the other nodes in --peers. For a new cluster, first run a single \
+         server, and then give its directory to this node with --data-dir"
+    );
+    Ok(())
 }
 
 /// Logs that the node has joined, and warns of a `--partition` that its cluster does not have.

@@ -12,7 +12,11 @@ mod session_deletion;
 mod sessions;
 mod stale;
 
-use std::{num::NonZeroU16, sync::Arc, time::Duration};
+use std::{
+    num::NonZeroU16,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use trandb_common::{
     Key, TransactionId, Value, Version,
@@ -59,6 +63,8 @@ pub type ValueWithTtl = (VersionedValue, Option<Ttl>);
 pub struct Database<S> {
     /// The id of a single server's data.
     id: u64,
+    /// The result of [`id`](Self::id). It never changes within a process.
+    known_id: OnceLock<String>,
     runs: Vec<u64>,
     shards: Arc<S>,
     transactions: Transactions<S>,
@@ -75,6 +81,7 @@ impl<S: Shards> Database<S> {
         let transactions = Transactions::new(Arc::clone(&shards), context);
         Self {
             id,
+            known_id: OnceLock::new(),
             runs: Vec::new(),
             session_deletions: SessionDeletions::default(),
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
@@ -90,6 +97,15 @@ impl<S: Shards> Database<S> {
     #[must_use]
     pub fn with_identity(self, id: u64, runs: Vec<u64>) -> Self {
         Self { id, runs, ..self }
+    }
+
+    /// Returns the id of the database, or `None` at a node that has not joined its cluster.
+    #[inline]
+    pub fn id(&self) -> Option<&str> {
+        self.known_id.get().map(String::as_str).or_else(|| {
+            let id = self.cluster_report().database?;
+            Some(self.known_id.get_or_init(|| id))
+        })
     }
 
     /// Returns the shards.

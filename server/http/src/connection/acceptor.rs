@@ -42,12 +42,10 @@ pub(super) struct Acceptor<S> {
 
 impl<S: Service> Acceptor<S> {
     pub(super) fn new(listener: TcpListener, app: S, settings: Settings) -> Self {
-        let address = listener.local_addr();
-        let is_loopback = address.is_ok_and(|address| address.ip().is_loopback());
         Self {
             listener,
             app,
-            filter: RequestFilter::new(&settings.allowed_hosts, is_loopback),
+            filter: RequestFilter::new(&settings.allowed_hosts),
             permits: Arc::new(Semaphore::new(settings.connections_max)),
             overfull_permits: Arc::new(Semaphore::new(FEW_CONNECTIONS)),
             http2_limits: RequestLimits::new(settings.connections_max),

@@ -63,8 +63,7 @@ const READ_BUFFER_BYTES_MAX: usize = 64 * 1024;
 pub struct Settings {
     /// Connections above this number get responses to health requests only.
     pub connections_max: usize,
-    /// Host names that requests may use. If empty, any name is allowed, or only localhost if the server
-    /// listens on a loopback address.
+    /// Host names that requests may use, beside addresses and names without a dot. `*` allows any name.
     pub allowed_hosts: Vec<String>,
     /// Timeout for the head of a request, and the longest time a connection may be idle.
     pub header_timeout: Duration,
@@ -149,7 +148,7 @@ pub fn serve_stream<S: Service>(
     settings: &Settings,
     drain: Option<watch::Receiver<()>>,
 ) -> impl Future<Output = hyper::Result<()>> + Send + 'static {
-    let filter = RequestFilter::new(&settings.allowed_hosts, false);
+    let filter = RequestFilter::new(&settings.allowed_hosts);
     let state = ConnectionState::default();
     serve_connection(stream, app, settings, filter, state, drain)
 }

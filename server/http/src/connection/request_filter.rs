@@ -4,9 +4,9 @@
 //! valid and allowed `Host`, and `chunked` is the only supported transfer coding. Connections above the
 //! limit accept only health requests, and connections without the required TLS only probes.
 //!
-//! The `Host` check protects servers on a loopback address from DNS rebinding: a web page resolves its
-//! own name to 127.0.0.1 and lets the browser send requests there. Their `Host` still names the page. An
-//! address in `Host` is always allowed: no DNS record stands behind it.
+//! The `Host` check protects servers without credentials from DNS rebinding: a web page resolves its own name to the
+//! server's address, and lets the browser send requests there. Their `Host` still names the page. An address and a
+//! name without a dot are always allowed, since no public DNS record stands behind them.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -31,7 +31,7 @@ const ANY_HOST: &str = "*";
 /// The checks for the requests of one connection.
 #[derive(Debug, Clone)]
 pub(super) struct RequestFilter {
-    /// The names that requests may use besides `localhost` and addresses. `None` allows every host.
+    /// The names that requests may use besides addresses and names without a dot. `None` allows every host.
     hosts: Option<Arc<[String]>>,
     /// The latest `Host` that has passed [`allows_host`](Self::allows_host).
     known_host: Option<Box<[u8]>>,
@@ -42,11 +42,9 @@ pub(super) struct RequestFilter {
 }
 
 impl RequestFilter {
-    /// Creates a filter for the `allowed` names. If there are none, any host is allowed, except on a loopback
-    /// address.
-    pub(super) fn new(allowed: &[String], is_loopback: bool) -> Self {
-        let any =
-            allowed.iter().any(|name| name == ANY_HOST) || (allowed.is_empty() && !is_loopback);
+    /// Creates a filter for the `allowed` names.
+    pub(super) fn new(allowed: &[String]) -> Self {
+        let any = allowed.iter().any(|name| name == ANY_HOST);
         Self {
             hosts: (!any).then(|| allowed.into()),
             known_host: None,
@@ -161,11 +159,9 @@ fn is_same_name(first: &str, second: &str) -> bool {
 
 /// Returns whether no web page can rebind this host.
 fn is_fixed(name: &str) -> bool {
-    let address = name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'))
-        .unwrap_or(name);
-    name.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok()
+    // An IPv6 address has a dot only within its brackets.
+    let address = name.trim_matches(['[', ']']);
+    !(name.is_empty() || name.contains('.')) || address.parse::<IpAddr>().is_ok()
 }
 
 /// Returns whether a path is a probe. Probes reveal nothing, and orchestrators use any host name.
@@ -192,7 +188,7 @@ fn host_not_allowed(name: &str) -> Problem {
         ErrorCode::HostNotAllowed,
         format!(
             "This server does not accept the host name {name:?}. This request changed nothing. Use \
-             localhost, or start the server with --allowed-hosts {name}."
+             an IP address, or start the server with --allowed-hosts {name}."
         ),
     )
 }
@@ -211,9 +207,9 @@ mod tests {
 
     use super::*;
 
-    fn on_loopback(allowed: &[&str]) -> RequestFilter {
+    fn allowing(allowed: &[&str]) -> RequestFilter {
         let allowed: Vec<_> = allowed.iter().map(|&name| name.to_owned()).collect();
-        RequestFilter::new(&allowed, true)
+        RequestFilter::new(&allowed)
     }
 
     /// The status of the error for a GET with these headers, 200 if it passes.
@@ -229,8 +225,8 @@ mod tests {
     }
 
     #[test]
-    fn loopback_server_refuses_foreign_hosts() {
-        let filter = on_loopback(&["db.example", "full.example."]);
+    fn foreign_hosts_are_refused() {
+        let filter = allowing(&["db.example", "full.example."]);
         for (host, expected) in [
             ("localhost", 200),
             ("LocalHost:8080", 200),
@@ -241,6 +237,8 @@ mod tests {
             ("DB.example:80", 200),
             ("db.example.:80", 200),
             ("full.example", 200),
+            ("trandb:8080", 200),
+            ("evil.", 421),
             ("evil.example", 421),
             ("evil.example:8080", 421),
             ("localhost.evil.example", 421),
@@ -264,28 +262,22 @@ mod tests {
     }
 
     #[test]
-    fn public_server_allows_any_host_by_default() {
+    fn star_allows_any_host() {
         let foreign = [("host", "db.example")];
-        assert_eq!(
-            status(&RequestFilter::new(&[], false), "/keys/a", &foreign),
-            200
-        );
-        assert_eq!(status(&on_loopback(&["*"]), "/keys/a", &foreign), 200);
-        let only = RequestFilter::new(&["other.example".to_owned()], false);
-        assert_eq!(status(&only, "/keys/a", &foreign), 421);
+        assert_eq!(status(&allowing(&["*"]), "/keys/a", &foreign), 200);
     }
 
     #[test]
     fn probes_are_answered_under_any_name() {
         let foreign = [("host", "pod.example:8080")];
         let statuses = ["/livez", "/readyz", "/metrics", "/keys"]
-            .map(|path| status(&on_loopback(&[]), path, &foreign));
+            .map(|path| status(&allowing(&[]), path, &foreign));
         assert_eq!(statuses, [200, 200, 421, 421]);
     }
 
     #[test]
     fn absolute_target_overrides_host() {
-        let filter = on_loopback(&[]);
+        let filter = allowing(&[]);
         let (local, foreign) = ([("host", "localhost")], [("host", "evil.example")]);
         assert_eq!(status(&filter, "http://evil.example/keys/a", &local), 421);
         assert_eq!(status(&filter, "http://localhost:1/keys/a", &foreign), 200);
@@ -293,7 +285,7 @@ mod tests {
 
     #[test]
     fn one_legal_host_is_required() {
-        let any = RequestFilter::new(&[], false);
+        let any = allowing(&["*"]);
         assert_eq!(status(&any, "/livez", &[]), 400);
         assert_eq!(
             status(&any, "/keys/a", &[("host", "a"), ("host", "a")]),
@@ -316,7 +308,7 @@ mod tests {
 
     #[test]
     fn only_chunked_transfer_coding_is_supported() {
-        let any = RequestFilter::new(&[], false);
+        let any = allowing(&["*"]);
         for (codings, expected) in [
             (&["chunked"][..], 200),
             (&[" Chunked "], 200),
@@ -334,15 +326,15 @@ mod tests {
 
     #[test]
     fn overflow_connections_serve_only_health() {
-        let filter = RequestFilter::new(&[], false).health_only();
+        let filter = allowing(&["*"]).health_only();
         let statuses = ["/livez", "/keys/a"].map(|path| status(&filter, path, &[("host", "h")]));
         assert_eq!(statuses, [200, 503]);
     }
 
     #[test]
     fn known_host_admits_no_other() {
-        let mut filter = RequestFilter::new(&[], true);
-        let verdicts = ["localhost", "localhost", "other", "other"]
+        let mut filter = allowing(&[]);
+        let verdicts = ["localhost", "localhost", "a.example", "a.example"]
             .map(|host| filter.allows_host(host.as_bytes()));
         assert_eq!(verdicts, [true, true, false, false]);
     }

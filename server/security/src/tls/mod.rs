@@ -2,20 +2,32 @@
 
 mod peer_verifier;
 mod pem;
+mod shared_key;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig, crypto::CryptoProvider, pki_types::DnsName,
-    server::WebPkiClientVerifier, sign::SingleCertAndKey, version::TLS13,
+    ClientConfig, RootCertStore, ServerConfig,
+    client::{AlwaysResolvesClientRawPublicKeys, ResolvesClientCert, danger::ServerCertVerifier},
+    crypto::CryptoProvider,
+    pki_types::DnsName,
+    server::{
+        AlwaysResolvesServerRawPublicKeys, ResolvesServerCert, WebPkiClientVerifier,
+        danger::ClientCertVerifier,
+    },
+    sign::SingleCertAndKey,
+    version::TLS13,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::either::Either;
 
-use self::peer_verifier::PeerVerifier;
-use crate::reload::{Load, Reloaded, TextFile};
+use self::{peer_verifier::PeerVerifier, shared_key::KeyVerifier};
+use crate::{
+    reload::{Load, Reloaded, TextFile},
+    secret::{self, Secret},
+};
 
 /// The longest time of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -116,7 +128,7 @@ impl ClientTls {
     }
 }
 
-/// Mutual TLS between nodes.
+/// Mutual TLS between nodes, with certificates or with a shared secret.
 #[derive(Debug)]
 pub struct PeerTls {
     incoming: Arc<ServerConfig>,
@@ -124,11 +136,35 @@ pub struct PeerTls {
     authorities: Arc<RootCertStore>,
     /// The name that the certificate of every node must have.
     name: Option<DnsName<'static>>,
-    /// The end of the certificate's validity, since 1970.
-    pub(crate) expiry: Duration,
+    /// The end of the certificate's validity, since 1970. A secret has none.
+    pub(crate) expiry: Option<Duration>,
 }
 
 impl PeerTls {
+    /// Loads the secret, and follows the changes of its file. Further secrets may follow after spaces or on further
+    /// lines. The node proves the first one, and accepts all.
+    pub fn start_with_secret(secret: Secret) -> anyhow::Result<Arc<Reloaded<Self>>> {
+        let paths = secret.path().into_iter().collect();
+        Reloaded::start("peer-tls", paths, move |files, _| {
+            let text = secret.text(files);
+            let derive = |word| {
+                secret::check("the peer secret", word)?;
+                shared_key::derive(word)
+            };
+            let mut words = text.split_whitespace();
+            let own = derive(words.next().unwrap_or_default())?;
+            let mut accepted = own.cert.clone();
+            for word in words {
+                accepted.extend_from_slice(&derive(word)?.cert);
+            }
+            Self::new(
+                Arc::new(KeyVerifier(accepted)),
+                Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own))),
+                Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)),
+            )
+        })
+    }
+
     /// Loads the files, and follows their changes.
     pub fn start(
         certificate: PathBuf,
@@ -166,21 +202,34 @@ impl PeerTls {
             )
         })?;
         let identity = Arc::new(SingleCertAndKey::from(identity));
+        Ok(Self {
+            authorities,
+            name,
+            expiry: Some(expiry),
+            ..Self::new(verifier, identity.clone(), identity)?
+        })
+    }
+
+    fn new(
+        verifier: Arc<impl ClientCertVerifier + ServerCertVerifier + 'static>,
+        as_server: Arc<dyn ResolvesServerCert>,
+        as_client: Arc<dyn ResolvesClientCert>,
+    ) -> anyhow::Result<Self> {
         let incoming = ServerConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(verifier.clone())
-            .with_cert_resolver(identity.clone());
+            .with_cert_resolver(as_server);
         let outgoing = ClientConfig::builder_with_provider(crypto_provider())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_cert_resolver(identity);
+            .with_client_cert_resolver(as_client);
         Ok(Self {
             incoming: Arc::new(incoming),
             outgoing: Arc::new(outgoing),
-            authorities,
-            name,
-            expiry,
+            authorities: Arc::new(RootCertStore::empty()),
+            name: None,
+            expiry: None,
         })
     }
 

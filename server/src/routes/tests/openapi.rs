@@ -27,7 +27,7 @@ use crate::routes::table::{Operations, audience, error_codes};
             after 2xx it took effect; after 4xx, 501, 503 and 507 this request changed nothing; after 504 it \
             may have. If a proxy or a client sends a write twice, the first copy may have taken effect \
             although the second was rejected. With an Idempotency-Key it takes effect once, and every copy \
-            gets the same response.",
+            gets the same response. A request with the header `Trandb-Database: ID` is refused by any other database.",
         license(name = "Apache-2.0 OR MIT"),
     ),
     components(schemas(trandb_common::Problem, trandb_common::wire::watch::ChangeSet, trandb_common::wire::full_watch::FullEvent)),
@@ -123,8 +123,8 @@ fn document() -> Value {
         for (method, operation) in path.as_object_mut().into_iter().flatten() {
             let mut errors = error_codes(name, method).to_vec();
             if audience(name) != Audience::Public {
-                errors.push(ErrorCode::Unauthorized);
-                // The empty requirement stands for a server without `--tokens`.
+                errors.extend([ErrorCode::Unauthorized, ErrorCode::WrongDatabase]);
+                // The empty requirement stands for a server without tokens.
                 operation["security"] = json!([{}, { "bearer": [] }, { "basic": [] }]);
             }
             complete_operation(operation, &errors);
@@ -142,7 +142,7 @@ fn document() -> Value {
         "description": format!("A finer cause than `code`: {}. Later releases may add more.", reasons.join(", ")),
     });
     document["components"]["securitySchemes"] = json!({
-        "bearer": { "type": "http", "scheme": "bearer", "description": "A token of `--tokens`" },
+        "bearer": { "type": "http", "scheme": "bearer", "description": "A token of `--admin-token` or `--tokens`" },
         "basic": { "type": "http", "scheme": "basic", "description": "Any user, and a token as the password" },
     });
     document

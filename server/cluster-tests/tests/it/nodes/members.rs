@@ -8,7 +8,7 @@ use trandb_database::protocol::CLUSTER_EPOCHS;
 use trandb_storage::Fsync;
 
 use super::cluster::{
-    Cluster, DEAD_AFTER_SECONDS, SHARD, after, large_text, throughout, value, within,
+    Cluster, DEAD_AFTER_SECONDS, SHARD, after, large_text, name, throughout, value, within,
 };
 use trandb_cluster::{
     cluster_map::{ClusterMap, MapCommand},
@@ -34,6 +34,23 @@ async fn silent_node_keeps_its_shards_until_it_is_dead() {
     cluster.network.heal();
     within(10, "it has its share", || seen() == (MemberState::Up, true)).await;
     assert_eq!(cluster.exit_reason(3), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn name_is_free_only_once_its_node_no_longer_responds() {
+    // The first node leads the members group, and so judges its own name.
+    for owner in [0, 2] {
+        let mut cluster = Cluster::new(3).run().await;
+        let (node, new) = (cluster.member(1, owner).node, cluster.add());
+        cluster.machines[new].config.info.name = name(owner);
+        cluster.start(new);
+        let waits = || cluster.node(new).status().is_none() && cluster.is_ready(owner);
+        throughout(10, "the owner stays", waits).await;
+
+        cluster.crash(&[owner]);
+        within(20, "the new node is ready", || cluster.is_ready(new)).await;
+        assert_ne!(cluster.member(1, owner).node, node);
+    }
 }
 
 /// The leader of the members group writes its leave to the map itself. Other nodes ask it to.

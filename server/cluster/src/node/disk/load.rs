@@ -192,6 +192,11 @@ impl StoredNode {
         commitment.node.map(|_| commitment.plan.config.layout())
     }
 
+    /// Whether the directory names a cluster, to which the node belongs or is about to belong.
+    pub fn has_cluster(&self) -> bool {
+        self.commitment.is_some() || self.successor.is_some()
+    }
+
     /// The journal. The process must end when it [fails](Journal::failed).
     pub fn journal(&self) -> &Arc<Journal> {
         self.disk.journal()

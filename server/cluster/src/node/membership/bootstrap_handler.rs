@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join;
 use trandb_database::{
     clock::Clock,
-    protocol::{ProtocolVersion, SUCCESSORS},
+    protocol::{NAMES_IN_USE, ProtocolVersion, SUCCESSORS},
 };
 
 use super::{relocation::record_left_behind, upgrade::reported_version};
 use crate::{
     bootstrap::{BootstrapRequest, BootstrapResponse},
-    cluster_map::{ClusterMap, MapCommand, MapReply, Registration},
+    cluster_map::{ClusterMap, MapCommand, MapReply, NodeInfo, Registration},
     group::ProposeError,
     ids::ClusterId,
     node::{
@@ -19,6 +20,7 @@ use crate::{
         replicas::groups::Groups,
     },
     node_health::NodeHealth,
+    transport::Address,
 };
 
 /// Answers bootstrap requests.
@@ -104,6 +106,20 @@ impl BootstrapHandler {
             .handle_discover(name, abandoned, owner, health)
     }
 
+    /// Returns the address of the member that has the name of `joining`, if that member responds.
+    async fn running_owner(&self, groups: &Groups, joining: &NodeInfo) -> Option<String> {
+        let owner = groups.map(|map| {
+            let node = map.name_owner(&joining.name).filter(|it| !it.removed)?.node;
+            let addr = map.info(node)?.peer_addr.clone();
+            Some(Address { node, addr })
+        });
+        // The owner may be the joining node itself, which repeats its request.
+        let owner = owner.filter(|owner| owner.addr != joining.peer_addr)?;
+        let runs =
+            owner.node == groups.node || self.client.is_settled_at(&owner, &joining.name).await;
+        runs.then_some(owner.addr)
+    }
+
     async fn register(&self, groups: &Groups, registration: Registration) -> BootstrapResponse {
         // Before the call below, whose handshake an earlier release may be unable to read.
         let version = reported_version(Some(groups));
@@ -115,8 +131,13 @@ impl BootstrapHandler {
         }
         let addr = &registration.info.peer_addr;
         let is_reachable = self.client.is_reachable(registration.incarnation, addr);
-        if !is_reachable.await {
-            return BootstrapResponse::Unreachable;
+        match join(is_reachable, self.running_owner(groups, &registration.info)).await {
+            (false, _) => return BootstrapResponse::Unreachable,
+            (_, Some(owner)) if registration.versions.contains(NAMES_IN_USE) => {
+                return BootstrapResponse::NameInUse(owner);
+            }
+            (_, Some(_)) => return BootstrapResponse::TryAgain,
+            (true, None) => {}
         }
         match (groups.propose_map_change(MapCommand::Register(registration))).await {
             Ok(MapReply::Registered(node)) => BootstrapResponse::Registered {

@@ -35,6 +35,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Time before the first of these log lines.
 const LOG_DELAY: Duration = Duration::from_secs(5);
 
+/// The pause after the cluster has refused a name whose owner still runs.
+const NAME_RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// Finds the cluster of this node, or bootstraps one.
 pub(crate) struct Joiner {
     pub(crate) config: Config,
@@ -214,6 +217,15 @@ impl Joiner {
                 Some(BootstrapResponse::UnsupportedProtocol(version)) => {
                     self.lifecycle
                         .request_exit(ExitReason::UnsupportedProtocol(version));
+                    return NextStep::Discover;
+                }
+                Some(BootstrapResponse::NameInUse(at)) => {
+                    tracing::warn!(
+                        at,
+                        "a running member has this node's name: choose another --name, or stop that member to \
+                         replace it"
+                    );
+                    sleep(NAME_RETRY_DELAY).await;
                     return NextStep::Discover;
                 }
                 response => {

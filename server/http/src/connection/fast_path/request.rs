@@ -75,6 +75,8 @@ pub(super) struct SimpleRequest<'a> {
     pub(super) wants_keep_alive: bool,
     /// The only `Authorization` header.
     authorization: Option<&'a [u8]>,
+    /// The only `Trandb-Database` header.
+    database: Option<&'a [u8]>,
     has_traceparent: bool,
     /// Whether the segment differs from the key.
     has_escapes: bool,
@@ -146,6 +148,7 @@ impl<'a> ParsedHead<'a> {
                 host: headers.host?,
                 wants_keep_alive: headers.wants_keep_alive,
                 authorization: headers.authorization,
+                database: headers.database,
                 has_traceparent: headers.has_traceparent,
                 has_escapes: classes & ESCAPE != 0,
             };
@@ -165,6 +168,7 @@ struct ParsedHeaders<'a> {
     ttl: Option<Ttl>,
     host: Option<&'a [u8]>,
     authorization: Option<&'a [u8]>,
+    database: Option<&'a [u8]>,
     has_traceparent: bool,
     /// Whether the request has `Connection: keep-alive`.
     wants_keep_alive: bool,
@@ -183,6 +187,7 @@ impl<'a> ParsedHeaders<'a> {
             ttl: None,
             host: None,
             authorization: None,
+            database: None,
             has_traceparent: false,
             wants_keep_alive: false,
             is_simple: may_be_simple,
@@ -208,6 +213,9 @@ impl<'a> ParsedHeaders<'a> {
             } else if is(&"authorization") {
                 parsed.is_simple &= parsed.authorization.is_none();
                 parsed.authorization = Some(value);
+            } else if is(&"trandb-database") {
+                parsed.is_simple &= parsed.database.is_none();
+                parsed.database = Some(value);
             } else if is(&"ttl") {
                 parsed.is_simple &= parse_once(&mut parsed.ttl, value);
             } else if is(&"idempotency-key") {
@@ -310,6 +318,9 @@ impl SimpleRequest<'_> {
         output: &mut Vec<u8>,
     ) -> Handled {
         if app.is_stopping() || app.refuses_data() {
+            return Handled::No;
+        }
+        if self.database.is_some() && self.database != app.database().id().map(str::as_bytes) {
             return Handled::No;
         }
         if app.telemetry().may_sample(self.has_traceparent) {

@@ -376,7 +376,7 @@ pub(super) mod tests {
     -> (DuplexStream, FastPathStream<DuplexStream, WithoutHandlers>) {
         let (client, server) = duplex(64 * 1024);
         let server = Coalesce::new(server, ConnectionState::default());
-        let filter = RequestFilter::new(&[], false);
+        let filter = RequestFilter::new(&[]);
         (
             client,
             FastPathStream::new(server, WithoutHandlers::new(), filter, None, true),
