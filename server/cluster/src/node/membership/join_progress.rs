@@ -26,7 +26,7 @@ pub(crate) async fn log(client: &BootstrapClient, bootstrap_expect: usize, respo
         answered,
         silent = silent.join(", "),
         expect,
-        "still looking for the cluster"
+        "still looking for the cluster: a silent node is down or cut off, or has another --peer-secret"
     );
 }
 
