@@ -4,7 +4,9 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Endpoint, TransportError, clock::Moment, error::Kind, transport::Progress};
+use crate::{
+    Endpoint, TransportError, clock::Moment, database::Condition, error::Kind, transport::Progress,
+};
 
 const TRY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(4);
 
@@ -38,6 +40,7 @@ pub(crate) struct Attempt {
     pub(crate) progress: Progress,
     /// Whether an earlier attempt of the call has left the outcome unknown.
     pub(crate) follows_open: bool,
+    pub(crate) database: Condition,
 }
 
 impl Attempt {
@@ -52,6 +55,7 @@ impl Attempt {
             standstill: left,
             progress: Progress::new(),
             follows_open: false,
+            database: Condition::None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! The choice among the endpoints of a client.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
@@ -47,12 +47,18 @@ impl Balancer {
         self.state.lock().current
     }
 
-    /// Returns the first endpoint, from the current one on, that is not among `tried`. If all are, returns the current one.
-    pub(crate) fn pick(&self, tried: &[Arc<Endpoint>]) -> Arc<Endpoint> {
+    /// Returns the first endpoint, from the current one on, that is not among `tried`. If all are, returns the first one
+    /// whose index is not among `excluded`.
+    pub(crate) fn pick(
+        &self,
+        tried: &[Arc<Endpoint>],
+        excluded: &BTreeSet<usize>,
+    ) -> Arc<Endpoint> {
         let state = &mut *self.state.lock();
         let is_avoided =
             |index: usize| state.avoided_until[index].is_some_and(|it| it > Instant::now());
         let order = (state.current..self.all.len()).chain(0..state.current);
+        let order = order.filter(|index| !excluded.contains(index));
         let index =
             order.min_by_key(|&index| (tried.contains(&self.all[index]), is_avoided(index)));
         let index = index.unwrap_or(state.current);

@@ -12,6 +12,7 @@ use crate::{
     attempt::Standstill,
     balancer::Balancer,
     clock::Clock,
+    database::Database,
     hedge_budget::HedgeBudget,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
@@ -57,6 +58,7 @@ pub struct ClientBuilder {
     routing: Routing,
     spread_requests: bool,
     token: Option<TokenSource>,
+    database: Option<String>,
 }
 
 /// The leaders that get requests directly.
@@ -97,6 +99,7 @@ impl Client {
             routing: Routing::Listed,
             spread_requests: false,
             token: None,
+            database: None,
         }
     }
 }
@@ -111,6 +114,16 @@ impl ClientBuilder {
     /// The path of a gateway ends with a slash: `http://gateway/db/`.
     pub fn endpoint(mut self, url: impl AsRef<str>) -> Self {
         self.endpoints.push(url.as_ref().parse());
+        self
+    }
+
+    /// Names the database by its id, as in `GET /cluster`. `any` allows every database, which suits a cache.
+    ///
+    /// By default the client stays with the first database that answers. A server of another database refuses each
+    /// request before anything is written, and the client goes on at its other endpoints. If all refuse, the call fails
+    /// with [`is_wrong_database`](Error::is_wrong_database). A server that has lost its data is another database.
+    pub fn database(mut self, id: impl AsRef<str>) -> Self {
+        self.database = Some(id.as_ref().to_owned());
         self
     }
 
@@ -230,7 +243,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     ///
-    /// Fails if an endpoint, the token, its file or a certificate is invalid, or if a timeout is zero.
+    /// Fails if an endpoint, the database, the token, its file or a certificate is invalid, or if a timeout is zero.
     pub fn build(mut self) -> Result<Client, Error> {
         if self.timeout.is_zero()
             || self.try_timeout == Some(Duration::ZERO)
@@ -245,6 +258,7 @@ impl ClientBuilder {
         let endpoints = endpoints
             .map_err(|error| Error::configuration("an endpoint is invalid", Some(error.into())))?;
         let token = self.token.map(Token::load).transpose()?;
+        let database = Database::new(self.database.as_deref())?;
         let uses_tls = endpoints.iter().any(Endpoint::is_https);
         let finds_leaders = match self.routing {
             Routing::Off => false,
@@ -281,7 +295,7 @@ impl ClientBuilder {
             warned: Warned::default(),
             clock: self.jitter_seed.map_or(Clock::Real, |_| Clock::Simulated),
         });
-        Ok(Client { sender })
+        Ok(Client { sender, database })
     }
 }
 

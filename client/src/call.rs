@@ -3,19 +3,23 @@
 //! The client *leaves* a node that fails an attempt by its own fault, or that is silent for a second. A repeatable call
 //! then goes on at the next endpoint. A silent attempt is not ended by that *hedge*, and the first answer counts.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use http::Request;
+use http::{Method, Request};
 use tokio::time::{Instant, sleep};
 use trandb_common::{ErrorCode, Outcome};
 
 use crate::{
-    Endpoint, Error, RetryPolicy,
+    Client, Endpoint, Error, RetryPolicy,
     attempt::Attempt,
     balancer::Balancer,
     clock::Moment,
+    database::{Condition, Database, wrong_database},
     effect::Effect,
     error::{Kind, is_endpoint_failure},
     failures::Failures,
@@ -45,6 +49,7 @@ pub(crate) struct AttemptLimit(pub(crate) Duration);
 /// The rules of a call, and the record of its attempts.
 pub(crate) struct Call<'a> {
     sender: &'a Arc<Sender>,
+    database: &'a Database,
     request: &'a Request<Bytes>,
     effect: Effect,
     deadline: Instant,
@@ -66,19 +71,21 @@ pub(crate) struct Call<'a> {
     failures: Failures,
     /// The failure of an earlier attempt that has left the outcome unknown.
     open: Option<Kind>,
+    /// The latest other failure, except for the refusals of another database.
+    earlier: Option<Kind>,
+    /// Like [`WriteAge::unanswered_at`], for a write without an id.
+    unanswered_at: OnceLock<Arc<Endpoint>>,
 }
 
 /// The result of an attempt.
 type Ended<A> = (Attempt, Result<A, AttemptError>);
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(
-        sender: &'a Arc<Sender>,
-        effect: Effect,
-        request: &'a Request<Bytes>,
-    ) -> Self {
+    pub(crate) fn new(client: &'a Client, effect: Effect, request: &'a Request<Bytes>) -> Self {
+        let sender = &client.sender;
         Self {
             sender,
+            database: &client.database,
             request,
             effect,
             deadline: Instant::now() + sender.timeout,
@@ -94,6 +101,8 @@ impl<'a> Call<'a> {
             delays: None,
             failures: Failures::default(),
             open: None,
+            earlier: None,
+            unanswered_at: OnceLock::new(),
         }
     }
 
@@ -121,8 +130,25 @@ impl<'a> Call<'a> {
         read: impl Fn(&http::Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let (sender, request, read) = (self.sender, self.request, &read);
+        let (database, effect, age) = (self.database, self.effect, self.age());
         self.run(|attempt| async move {
             let mut response = sender.attempt(&attempt, request.clone()).await?;
+            // A concurrent call may have learned another database since this attempt began.
+            if !database.learn(response.headers()) {
+                if effect == Effect::Read {
+                    return Err(wrong_database().into());
+                } else if let Some(age) = age {
+                    age.unanswered_at()
+                        .get_or_init(|| Arc::clone(&attempt.endpoint));
+                }
+            }
+            // Without a body, only the status tells this refusal.
+            if request.method() == Method::HEAD
+                && response.status() == ErrorCode::WrongDatabase.status()
+                && matches!(attempt.database, Condition::Named(_))
+            {
+                return Err(wrong_database().into());
+            }
             if attempt.follows_open || attempt.start.age() >= PROXY_TIMEOUT_MIN {
                 response.extensions_mut().insert(FollowsOpenAttempt);
             }
@@ -158,7 +184,7 @@ impl<'a> Call<'a> {
                     continue 'attempts;
                 }
             };
-            let is_open = self.record_age(&attempt, &failure.kind);
+            let is_open = self.record_open(&attempt, &failure.kind);
             let delay = self.delay_after(&attempt, &mut failure);
             let pause = async { sleep(delay?).map(Some).await };
             let answered = tokio::select! {
@@ -175,7 +201,8 @@ impl<'a> Call<'a> {
                     return Err(self.error(failure.kind));
                 }
                 None if is_open => self.open = Some(failure.kind),
-                None => {}
+                None if failure.kind.has_code(ErrorCode::WrongDatabase) => {}
+                None => self.earlier = Some(failure.kind),
             }
         };
         if self.leader.as_ref() != Some(&attempt.endpoint) {
@@ -187,7 +214,8 @@ impl<'a> Call<'a> {
     fn next_attempt(&mut self) -> Attempt {
         self.attempts += 1;
         let leader = self.leader.clone().filter(|_| self.attempts == 1);
-        let endpoint = leader.unwrap_or_else(|| self.endpoints.pick(&self.tried));
+        let endpoint =
+            leader.unwrap_or_else(|| self.endpoints.pick(&self.tried, &self.failures.strangers));
         // The limits leave time for the endpoints that the call has yet to try.
         let untried = self.untried().filter(|it| **it != endpoint).count();
         let start = self.sender.clock.now();
@@ -206,6 +234,8 @@ impl<'a> Call<'a> {
             attempt.standstill = attempt.standstill.min(*limit);
         }
         attempt.follows_open = self.open.is_some();
+        let unanswered_at = self.unanswered_at().get().map(Arc::as_ref);
+        attempt.database = self.database.condition(&attempt.endpoint, unanswered_at);
         attempt
     }
 
@@ -215,6 +245,10 @@ impl<'a> Call<'a> {
 
     fn age(&self) -> Option<&'a WriteAge> {
         self.request.extensions().get()
+    }
+
+    fn unanswered_at(&self) -> &OnceLock<Arc<Endpoint>> {
+        (self.age()).map_or(&self.unanswered_at, WriteAge::unanswered_at)
     }
 
     /// Returns the latest end of an attempt that begins at `start`.
@@ -238,18 +272,28 @@ impl<'a> Call<'a> {
             self.may_hedge = false;
             self.tried.push(Arc::clone(&silent.endpoint));
             let failure = silent.timed_out(silent.start.age());
-            self.open = self.record_age(silent, &failure).then_some(failure);
+            if self.record_open(silent, &failure) {
+                self.open = Some(failure);
+            } else {
+                self.earlier = Some(failure);
+            }
         }
         hedges
     }
 
-    /// Starts the age of the write if `failure` leaves its outcome unknown. Returns whether it does.
-    fn record_age(&self, attempt: &Attempt, failure: &Kind) -> bool {
-        let is_open = failure.outcome(self.effect) == Outcome::Unknown;
-        if let Some(age) = self.age().filter(|_| is_open) {
+    /// Records the time and the place of an attempt whose `failure` leaves the outcome unknown. Returns whether it does.
+    fn record_open(&self, attempt: &Attempt, failure: &Kind) -> bool {
+        if failure.outcome(self.effect) != Outcome::Unknown {
+            return false;
+        }
+        if let Some(age) = self.age() {
             age.record_open_attempt(attempt.start);
         }
-        is_open
+        let has_told_id = matches!(failure, Kind::Problem(..)) && self.database.id().is_some();
+        if attempt.database == Condition::Ask && !has_told_id {
+            (self.unanswered_at()).get_or_init(|| Arc::clone(&attempt.endpoint));
+        }
+        true
     }
 
     /// Draws the consequences of a failure. Returns the delay before the next attempt, if there is to be one.
@@ -289,7 +333,13 @@ impl<'a> Call<'a> {
         (Instant::now() + delay + needed < self.deadline_of(attempt.start)).then_some(delay)
     }
 
-    fn error(self, last: Kind) -> Error {
+    fn error(mut self, mut last: Kind) -> Error {
+        // An endpoint that has failed in another way may still have the client's database.
+        if last.has_code(ErrorCode::WrongDatabase)
+            && self.failures.strangers.len() < self.endpoints.all.len()
+        {
+            last = self.earlier.or_else(|| self.open.take()).unwrap_or(last);
+        }
         let error = Error::after_attempts(last, self.open, self.effect, self.attempts);
         let error = error.with_other_attempt(self.failures.most_telling());
         error.with_subject_of(self.request.uri())
@@ -299,6 +349,7 @@ impl<'a> Call<'a> {
 /// Returns whether `failure` is an error of TranDB that no further attempt would change.
 fn is_answer(failure: &Kind) -> bool {
     matches!(failure, Kind::Problem(it, _) if it.outcome == Outcome::NotCommitted && !it.retryable)
+        && !failure.has_code(ErrorCode::WrongDatabase)
 }
 
 /// Returns the answer to the `silent` attempt, or `None` if there is no such attempt, or once it has failed.

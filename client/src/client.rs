@@ -16,6 +16,7 @@ use trandb_common::{
 use crate::{
     Entry, Error, InvalidKey, Key, Limits, RetryPolicy, Stat, Ttl,
     call::Call,
+    database::Database,
     effect::Effect,
     request::{Unhedged, admin_request, parse_key, read_request},
     response::{self, AttemptError},
@@ -24,10 +25,12 @@ use crate::{
 
 /// A client of one TranDB database, over one or several endpoints.
 ///
-/// Clones are cheap and share connections. A process needs only one.
+/// Clones are cheap and share connections. A process needs only one. A client
+/// [stays with the first database](crate::ClientBuilder::database) that answers it.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) sender: Arc<Sender>,
+    pub(crate) database: Database,
 }
 
 impl Client {
@@ -195,7 +198,7 @@ impl Client {
         let effect = Effect::IdempotentWrite;
         let request = admin_request(&recovery_target(dead, shards))?;
         // Sent once: the response to a second request would not show what the first one did.
-        Call::new(&self.sender, effect, &request)
+        Call::new(self, effect, &request)
             .once(RECOVER_TIMEOUT_MIN)
             .send(response::parse_json)
             .await
@@ -210,7 +213,7 @@ impl Client {
         shards: &[u16],
     ) -> Result<RecoveryPlan, Error> {
         let request = read_request(Method::GET, &recovery_target(dead, shards))?;
-        Call::new(&self.sender, Effect::Read, &request)
+        Call::new(self, Effect::Read, &request)
             .once(RECOVER_TIMEOUT_MIN)
             .send(response::parse_json)
             .await
@@ -230,7 +233,7 @@ impl Client {
     /// that responds takes its place. No endpoint is tried twice.
     pub async fn is_ready(&self) -> Result<bool, Error> {
         let request = read_request(Method::GET, "/readyz")?;
-        let mut call = Call::new(&self.sender, Effect::Read, &request);
+        let mut call = Call::new(self, Effect::Read, &request);
         call.retry = RetryPolicy::none();
         call.send(response::parse_ready).await
     }
@@ -244,7 +247,7 @@ impl Client {
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let key = key.map(Key::as_str);
-        Call::new(&self.sender, effect, &request)
+        Call::new(self, effect, &request)
             .for_key(key)
             .send(read)
             .await

@@ -201,9 +201,9 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
 
 /// Returns whether the endpoint caused the failure, so that another one may succeed.
 pub(crate) fn is_endpoint_failure(failure: &Kind) -> bool {
-    use ErrorCode::{NotReady, OutcomeUnknown, ShardUnavailable};
+    use ErrorCode::{NotReady, OutcomeUnknown, ShardUnavailable, WrongDatabase};
 
-    let codes = [NotReady, ShardUnavailable, OutcomeUnknown];
+    let codes = [NotReady, ShardUnavailable, OutcomeUnknown, WrongDatabase];
     match failure {
         Kind::Transport { error, .. } => error.stage != Stage::ResponseTooLarge,
         Kind::TimedOut { .. } => true,
@@ -425,6 +425,12 @@ impl Error {
     /// [outcome](Self::outcome) of that work is unknown.
     pub fn is_lock_lost(&self) -> bool {
         matches!(self.0.kind, Kind::LockLost(_))
+    }
+
+    /// Returns whether all endpoints have another [database](crate::ClientBuilder::database) than this client. Its data
+    /// was lost, or the endpoints are wrong. Only a new client can use the other database.
+    pub fn is_wrong_database(&self) -> bool {
+        self.0.kind.has_code(ErrorCode::WrongDatabase)
     }
 
     /// Returns whether one of the client's timeouts was the cause.

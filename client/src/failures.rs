@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use trandb_common::ErrorCode;
+
 use crate::{
     effect::Effect,
     error::{Kind, may_retry},
@@ -16,7 +18,9 @@ pub(crate) struct Failures {
     refusal: Option<String>,
     /// The indexes of the endpoints at which a certificate was refused, or a foreign response allows no retry.
     broken: BTreeSet<usize>,
-    /// Whether the latest failure is such a response, and another endpoint is not broken.
+    /// The indexes of the endpoints that have another database.
+    pub(crate) strangers: BTreeSet<usize>,
+    /// Whether the latest failure is final only at its endpoint, and another endpoint has not failed in that way.
     may_bypass: bool,
 }
 
@@ -27,7 +31,13 @@ impl Failures {
     pub(crate) fn record(&mut self, failure: &mut Kind, index: Option<usize>, count: usize) {
         self.may_bypass = false;
         match failure {
-            Kind::Problem(..) => self.answer = Some(failure.to_string()),
+            Kind::Problem(..) => {
+                self.answer = Some(failure.to_string());
+                if failure.has_code(ErrorCode::WrongDatabase) {
+                    self.strangers.extend(index);
+                    self.may_bypass = self.strangers.len() < count;
+                }
+            }
             Kind::Transport { endpoint, error } if error.is_untrusted => {
                 self.broken.extend(index);
                 error.is_untrusted = self.broken.len() == count;
@@ -44,7 +54,8 @@ impl Failures {
 
     /// Returns whether the call may go on after its `latest` recorded failure.
     pub(crate) fn may_go_on(&self, effect: Effect, latest: &Kind) -> bool {
-        may_retry(effect, latest) || (self.may_bypass && effect != Effect::Write)
+        let is_harmless = effect != Effect::Write || latest.has_code(ErrorCode::WrongDatabase);
+        may_retry(effect, latest) || (self.may_bypass && is_harmless)
     }
 
     /// Returns the most telling failure. A dead node at the end must not hide the answer of a live node.

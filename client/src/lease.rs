@@ -144,6 +144,10 @@ impl Lease {
                 match renew().await {
                     Ok(true) => break,
                     Ok(false) => return,
+                    Err(error) if error.is_wrong_database() => {
+                        tracing::warn!(%error, "a lock or a session cannot be renewed");
+                        return;
+                    }
                     Err(_) => sleep(RETRY_DELAY).await,
                 }
             }

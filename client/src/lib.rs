@@ -106,6 +106,7 @@ mod call;
 mod claims;
 mod client;
 mod clock;
+mod database;
 mod delete_if_exists;
 mod effect;
 mod election;

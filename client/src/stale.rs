@@ -186,7 +186,7 @@ impl StaleReader {
                 age: response::parse_header(response.headers(), AGE).map(Duration::from_millis),
             })
         };
-        let mut call = Call::new(&self.client.sender, Effect::Read, &request);
+        let mut call = Call::new(&self.client, Effect::Read, &request);
         call.endpoints = &self.client.sender.stale_endpoints;
         call.send(read).await
     }

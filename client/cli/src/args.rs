@@ -81,6 +81,9 @@ impl Arguments {
         if matches!(&self.command, Command::Verify(options) if !options.uses_http()) {
             return Ok(self);
         }
+        if self.global.has_default_endpoint() {
+            self.global.credentials.default_to_admin_token();
+        }
         self.global.endpoint =
             parse_endpoints("--endpoint", &self.global.urls, &self.global.credentials)?;
         if let Command::Mirror(options) = &mut self.command {

@@ -52,7 +52,7 @@ impl Context {
     }
 }
 
-/// Returns a client of the `endpoints` with the time limit of `global`.
+/// Returns a client of the `endpoints` with the time limit and the database of `global`.
 pub(crate) fn build_client(
     global: &Global,
     credentials: &Credentials,
@@ -64,6 +64,9 @@ pub(crate) fn build_client(
     let mut builder = Client::builder().timeout(global.timeout).retries(retries);
     if let Some(try_timeout) = try_timeout {
         builder = builder.try_timeout(try_timeout);
+    }
+    if let Some(database) = &global.database {
+        builder = builder.database(database);
     }
     for endpoint in endpoints {
         builder = builder.endpoint(endpoint.to_string());

@@ -22,8 +22,9 @@ use trandb_common::{
 
 use super::{WatchEvent, WatchEventKind};
 use crate::{
-    BodyStream, TransportError,
+    BodyStream, Client, TransportError,
     attempt::Attempt,
+    database::wrong_database,
     error::Kind,
     response::{self, AttemptError},
     sender::Sender,
@@ -52,13 +53,14 @@ pub(super) struct Connection {
 impl Connection {
     /// Sends `request`, and returns the connection with its first event. That has no id if the request `is_initial`.
     pub(super) async fn open(
-        sender: &Arc<Sender>,
+        client: &Client,
         attempt: Attempt,
         mut request: Request<Bytes>,
         is_initial: bool,
     ) -> Result<(Self, Sse), AttemptError> {
-        let open = |request| Self::open_once(sender, &attempt, request, is_initial);
-        if let Some(token) = &sender.token {
+        let open = |request| Self::open_once(client, &attempt, request, is_initial);
+        attempt.database.add_to(request.headers_mut());
+        if let Some(token) = &client.sender.token {
             let sent = token.authorize(&mut request);
             match open(request.clone()).await {
                 Err(failure) if denies_access(&failure.kind) && token.renew(&sent) => {
@@ -71,17 +73,21 @@ impl Connection {
     }
 
     async fn open_once(
-        sender: &Arc<Sender>,
+        client: &Client,
         attempt: &Attempt,
         mut request: Request<Bytes>,
         is_initial: bool,
     ) -> Result<(Self, Sse), AttemptError> {
+        let sender = &client.sender;
         let is_reported = sender.network.is_some();
         attempt.progress.follow(&mut request, is_reported);
         let failed = |error| attempt.failed(error);
         let opened = async {
             let response = sender.transport.open(&attempt.endpoint, request).await;
             let (head, body) = response.map_err(failed)?.into_parts();
+            if !client.database.learn(&head.headers) {
+                return Err(wrong_database().into());
+            }
             let pending_bytes = Arc::default();
             let body = bounded(body, silence_max(&head.headers), Arc::clone(&pending_bytes));
             if head.status != StatusCode::OK {

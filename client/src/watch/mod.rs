@@ -159,7 +159,7 @@ impl Watch {
 
     /// Tries the endpoints until one has sent its first event. Returns the data of that event too.
     async fn connect(&mut self) -> Result<(Connection, Option<String>), Error> {
-        let sender = &self.client.sender;
+        let client = &self.client;
         let is_initial = self.needs_present_keys();
         let start = match &self.cursor {
             _ if is_initial => "&initial=true".to_owned(),
@@ -168,8 +168,8 @@ impl Watch {
         };
         let target = format!("/watch?{}{start}", self.selection);
         let request = read_request(http::Method::GET, &target)?;
-        let open = |attempt| Connection::open(sender, attempt, request.clone(), is_initial);
-        let (connection, ready) = Call::new(sender, Effect::Read, &request).run(open).await?;
+        let open = |attempt| Connection::open(client, attempt, request.clone(), is_initial);
+        let (connection, ready) = Call::new(client, Effect::Read, &request).run(open).await?;
         self.cursor = Some(ready.id.unwrap_or_default());
         Ok((connection, ready.data))
     }

@@ -5,6 +5,7 @@
 
 mod cluster;
 mod cut_bodies;
+mod databases;
 mod failover;
 mod leader_routing;
 mod listing;

@@ -207,7 +207,7 @@ pub(crate) fn respond_problem(problem: &Problem) -> Step {
     Step::Response(problem_response(problem))
 }
 
-fn problem_response(problem: &Problem) -> Response<Bytes> {
+pub(crate) fn problem_response(problem: &Problem) -> Response<Bytes> {
     let body = serde_json::to_vec(problem).expect("JSON");
     let content_type = format!("content-type: {PROBLEM_CONTENT_TYPE}");
     response(problem.status, &[&content_type], body)

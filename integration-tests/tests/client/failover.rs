@@ -1,4 +1,4 @@
-//! Failover between two independent servers. A value shows which of them received it.
+//! Failover between two independent servers, for a client that allows any database. A value shows which of them received it.
 
 use trandb_client::{Client, Outcome, RetryPolicy};
 use trandb_integration_tests::{
@@ -17,6 +17,7 @@ async fn client_fails_over_from_draining_server() {
     let client = Client::builder()
         .endpoint(format!("http://{}", first.address))
         .endpoint(format!("http://{}", second.address))
+        .database("any")
         .retries(RetryPolicy::none())
         .build()
         .expect("legal settings");
@@ -56,6 +57,7 @@ async fn client_fails_over_from_killed_server() {
     let client = Client::builder()
         .endpoint(format!("http://{}", first.address()))
         .endpoint(format!("http://{}", second.address()))
+        .database("any")
         .retries(RetryPolicy::none())
         .build()
         .expect("legal settings");

@@ -4,6 +4,7 @@ mod archives;
 mod cases;
 mod command;
 mod copies;
+mod databases;
 mod elections;
 mod expiry;
 mod failover;

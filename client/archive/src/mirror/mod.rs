@@ -113,8 +113,8 @@ impl Mirror {
         start_over: Option<StartOver>,
     ) -> Self {
         Self {
-            source,
-            target,
+            source: source.across_databases(),
+            target: target.across_databases(),
             prefix,
             snapshots: Snapshots::default(),
             memory: Mutex::new(Memory {

@@ -203,6 +203,11 @@ fn connect(
     credentials: &CredentialFlags,
 ) -> Result<Client, Failure> {
     let (credentials, try_timeout) = (credentials.load()?, global.try_timeout());
+    // `--database` concerns only `--endpoint`.
+    let global = &Global {
+        database: None,
+        ..global.clone()
+    };
     build_client(global, &credentials, endpoints, global.retries, try_timeout)
 }
 

@@ -453,7 +453,7 @@ fn connect_hint(error: &dyn StdError) -> String {
         ),
         (
             "corrupt message",
-            "the server does not speak TLS: use http:// in --endpoint",
+            "the server does not speak TLS: write http://HOST:PORT in --endpoint, which sends a token in the clear",
         ),
     ];
     const OTHER: &str =
@@ -464,9 +464,15 @@ fn connect_hint(error: &dyn StdError) -> String {
 }
 
 fn access_hint(problem: &Problem) -> Option<String> {
-    (problem.status == 401).then(|| {
-        "TRANDB_TOKEN or --token-file must have a current token of the server's --tokens".to_owned()
-    })
+    let hint = if problem.status == 401 {
+        "TRANDB_TOKEN or --token-file must have a current token of the server"
+    } else if problem.code == ErrorCode::WrongDatabase.as_str() {
+        "a server has lost its data, or --endpoint or --database is wrong: `trandb doctor` shows each server. \
+         `--database any` allows any database"
+    } else {
+        return None;
+    };
+    Some(hint.to_owned())
 }
 
 fn hint(error: &trandb_client::Error) -> Option<String> {
@@ -512,6 +518,10 @@ fn reason_hint(reason: Reason) -> Option<&'static str> {
             "a promotion, `trandb claim end` or a loss of data ends a claim: check the keys before you start again"
         }
         Reason::TooManyClaims => "`trandb claim end ID` ends a claim that is no longer needed",
+        Reason::Loading => {
+            "wait for the restore or the mirror, or repeat its command. `trandb claim list` shows its claim, and \
+             `trandb claim end ID` gives it up"
+        }
         Reason::ProtocolTooOld => "upgrade all nodes of the cluster",
         _ => return None,
     })

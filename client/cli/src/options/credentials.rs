@@ -1,6 +1,9 @@
 //! The token and the certificates of all commands.
 
-use std::path::{Path, PathBuf};
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use reqwest::header::{AUTHORIZATION, HeaderValue};
@@ -15,7 +18,10 @@ const STDIN: &str = "/dev/stdin";
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Credentials")]
 pub(crate) struct CredentialFlags {
-    /// Token for a server with --tokens; prefer the variable, since other users can see arguments
+    /// Token for the server; prefer the variable, since other users can see arguments
+    ///
+    /// Without a token and without another --endpoint, TRANDB_ADMIN_TOKEN or TRANDB_ADMIN_TOKEN_FILE counts. So the
+    /// command works in the server's container.
     #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true, value_parser = trandb_settings::trimmed())]
     token: Option<String>,
 
@@ -80,6 +86,20 @@ impl CredentialFlags {
         })
     }
 
+    /// Whether the flags name a token.
+    pub(crate) fn has_token(&self) -> bool {
+        self.token.is_some() || self.token_file.is_some()
+    }
+
+    /// Takes the token from the server's own variables, unless the flags name one.
+    pub(crate) fn default_to_admin_token(&mut self) {
+        let variable = |name| env::var(name).ok().filter(|it| !it.trim().is_empty());
+        if !self.has_token() {
+            self.token_file = variable("TRANDB_ADMIN_TOKEN_FILE").map(PathBuf::from);
+            self.token = variable("TRANDB_ADMIN_TOKEN");
+        }
+    }
+
     /// Whether the flags name a certificate.
     pub(crate) fn has_tls(&self) -> bool {
         self.ca_cert.is_some() || self.client_cert.is_some()
@@ -108,7 +128,7 @@ impl CredentialFlags {
 
     /// Returns the file of the token. The flag `--token` comes first, then the file, then the variable.
     fn effective_token_file(&self) -> Option<&Path> {
-        let variable = std::env::var("TRANDB_TOKEN").unwrap_or_default();
+        let variable = env::var("TRANDB_TOKEN").unwrap_or_default();
         let is_flag = self.token.as_ref().is_some_and(|it| it != variable.trim());
         self.token_file.as_deref().filter(|_| !is_flag)
     }

@@ -13,7 +13,7 @@ use wiremock::{
 
 use crate::{
     fake::{Fake, answer_with, no_server},
-    run::{command_at, trandb_at, trandb_fed},
+    run::{Ran, command, command_at, trandb_at, trandb_fed},
 };
 
 #[test]
@@ -97,4 +97,42 @@ async fn token_comes_from_a_renewed_file_or_from_standard_input() {
         .expect(1);
     once.mount(&gateway).await;
     trandb_at(&gateway.uri(), &["put", "k", "v", &flag]).fails_with(6);
+}
+
+/// Linux connects `0.0.0.0` to this machine, and the command takes it for another one.
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+async fn token_for_another_machine_needs_tls_or_an_explicit_scheme() {
+    let server = MockServer::start().await;
+    let count = ResponseTemplate::new(200).set_body_json(serde_json::json!({ "count": 7 }));
+    let with_token = Mock::given(header("authorization", "Bearer secret"));
+    with_token
+        .respond_with(count)
+        .expect(1)
+        .mount(&server)
+        .await;
+    let address = format!("0.0.0.0:{}", server.address().port());
+    let arguments = ["count", "--token=secret", "--retries=0"];
+    let stderr = trandb_at(&address, &arguments).fails_with(5);
+    assert!(stderr.contains("write http://HOST:PORT"), "{stderr}");
+    trandb_at(&format!("http://{address}"), &arguments).ok();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn admin_token_of_the_server_goes_to_no_other_endpoint() {
+    let server = MockServer::start().await;
+    let mut command = command_at(&server.uri(), &["count"]);
+    let ran = command.env("TRANDB_ADMIN_TOKEN", "secret").output();
+    ran.expect("it runs");
+    let requests = server.received_requests().await.expect("recorded");
+    assert!(!requests[0].headers.contains_key("authorization"));
+}
+
+/// The command fails at the file, before it connects.
+#[test]
+fn admin_token_of_the_server_is_the_default() {
+    let mut command = command(&["count"]);
+    command.env("TRANDB_ADMIN_TOKEN_FILE", "missing-admin-token");
+    let stderr = Ran::from(command.output().expect("it runs")).fails_with(7);
+    assert!(stderr.contains("missing-admin-token"), "{stderr}");
 }

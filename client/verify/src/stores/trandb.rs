@@ -25,9 +25,11 @@ const PROBE_TTL: Duration = Duration::from_secs(1);
 pub struct Trandb(Client);
 
 impl Trandb {
-    /// Creates a client from a builder with one endpoint. It turns the builder's retries off.
+    /// Creates a client from a builder with one endpoint. It turns the builder's retries off, and allows any database:
+    /// a node that has lost its data must show as an anomaly.
     pub fn new(builder: ClientBuilder) -> Result<Self, trandb_client::Error> {
-        builder.retries(RetryPolicy::none()).build().map(Self)
+        let builder = builder.retries(RetryPolicy::none());
+        builder.database("any").build().map(Self)
     }
 
     /// Writes one key by its own route, which does not share the code of transactions.

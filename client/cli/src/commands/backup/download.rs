@@ -75,6 +75,7 @@ async fn request_any(global: &Global) -> Result<Response, Failure> {
         .read_timeout(global.timeout.max(READ_TIMEOUT_MIN))
         .build()
         .map_err(|error| Failure::internal(&error))?;
+    let database = global.database.as_deref().filter(|it| *it != "any");
     let mut failures = Vec::new();
     for (number, endpoint) in (1..).zip(&global.endpoint) {
         if number < global.endpoint.len()
@@ -84,7 +85,7 @@ async fn request_any(global: &Global) -> Result<Response, Failure> {
             failures.push(error.into());
             continue;
         }
-        match request(&client, endpoint).await {
+        match request(&client, endpoint, database).await {
             Ok(response) => return Ok(response),
             Err(failure) => failures.push(failure),
         }
@@ -92,10 +93,18 @@ async fn request_any(global: &Global) -> Result<Response, Failure> {
     Err(Failure::most_telling(failures))
 }
 
-async fn request(client: &Client, endpoint: &Endpoint) -> Result<Response, Failure> {
+async fn request(
+    client: &Client,
+    endpoint: &Endpoint,
+    database: Option<&str>,
+) -> Result<Response, Failure> {
     let failed = |error| Failure::from_connection(format!("no response from {endpoint}"), &error);
     let url = format!("{}/backup", endpoint.to_string().trim_end_matches('/'));
-    let response = client.get(&url).send().await.map_err(failed)?;
+    let mut request = client.get(&url);
+    if let Some(id) = database {
+        request = request.header("trandb-database", id);
+    }
+    let response = request.send().await.map_err(failed)?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);

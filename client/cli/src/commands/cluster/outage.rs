@@ -13,8 +13,8 @@ pub(crate) const RESTART_OR_REMOVE: &str = "Restart or replace the node, or repa
     To go on without it: `trandb cluster remove NAME`.";
 
 /// The remedy for a lost majority. No node can join or be removed while the members group lacks its majority.
-pub(crate) const RESTART_OR_RECOVER: &str = "Repair the network, or restart the missing nodes with their --data-dir. \
-    If their data is lost, as it is without that flag: `trandb cluster recover NAME...`.";
+pub(crate) const RESTART_OR_RECOVER: &str = "Repair the network, or restart the missing nodes with their data directories. \
+    If their data is lost, as it is with --in-memory: `trandb cluster recover NAME...`.";
 
 /// The advice for a checkpoint.
 pub(crate) const EXPORT_OR_DELETE: &str = "A checkpoint may have writes that a recovery has lost. \

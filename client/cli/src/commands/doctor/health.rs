@@ -96,14 +96,14 @@ const IN_FLIGHT_FULL: Check = Check::warning(
     "in_flight_nearly_full",
     "Requests fail when it is full. Look for clients that read slowly, or raise --in-flight-limit.",
 );
-const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of --data-dir.");
+const DISK_STALLED: Check = Check::problem("disk_stalled", "Check the disk of the data directory.");
 const DISK_FULL: Check = Check::problem(
     "disk_full",
-    "Free space on the disk of --data-dir, enlarge it, or delete keys. Writes then go on.",
+    "Free space on the disk of the data directory, enlarge it, or delete keys. Writes then go on.",
 );
 const DISK_NEARLY_FULL: Check = Check::problem(
     "disk_nearly_full",
-    "Writes fail on a full disk. Free space on the disk of --data-dir, or enlarge it.",
+    "Writes fail on a full disk. Free space on the disk of the data directory, or enlarge it.",
 );
 const TOO_FEW_SHARDS: Check = Check::warning(
     "too_few_shards",

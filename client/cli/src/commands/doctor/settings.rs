@@ -1,6 +1,9 @@
 //! Checks of the setup: memory, durability, placement, clocks and differences between nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
 
 use indicatif::HumanBytes;
 use trandb_client::{cluster::ClusterStatus, diagnostics::Diagnostics};
@@ -18,6 +21,12 @@ use crate::{
 const MEMORY_PERCENT_MAX: u64 = 90;
 const CLOCKS_APART_MS_MAX: i128 = 1000;
 
+/// The flag of each port, and the settings that keep strangers out of it.
+const PROTECTIONS: [(&str, &[&str]); 2] = [
+    ("listen", &["admin-token", "tokens", "tls-client-ca"]),
+    ("peer-listen", &["peer-secret", "peer-tls-cert"]),
+];
+
 const INCOMPLETE: Check = Check::warning(
     "no_diagnostics",
     "Settings and clocks were not checked. They need an admin token and a current release.",
@@ -28,11 +37,11 @@ const MEMORY_LIMIT: Check = Check::warning(
 );
 const UNPROTECTED: Check = Check::warning(
     "unprotected",
-    "Turn on TLS and tokens, as docs/operating/security.md describes.",
+    "Unless you trust the whole network, protect the port as docs/operating/security.md describes.",
 );
 const NO_DATA_DIR: Check = Check::warning(
     "no_data_dir",
-    "Set --data-dir, unless the data may be lost when the processes end.",
+    "Restart without --in-memory, unless the data may be lost when the processes end.",
 );
 const FSYNC_NEVER: Check = Check::warning(
     "fsync_never",
@@ -110,6 +119,17 @@ fn flags(node: &Node, diagnostics: &Diagnostics, report: &mut Report) {
     let flag = |name: &str| diagnostics.settings.get(name).map(String::as_str);
     if let Some(exposure) = &diagnostics.exposure {
         report.add_at(&node.name, UNPROTECTED, exposure);
+    }
+    for (port, protections) in PROTECTIONS {
+        let address = flag(port).and_then(|it| it.parse::<SocketAddr>().ok());
+        if flag("insecure") == Some("true")
+            && address.is_some_and(|it| !it.ip().to_canonical().is_loopback())
+            && protections.iter().all(|name| flag(name).is_none())
+        {
+            let detail =
+                format!("other machines can read and write all keys at --{port} (--insecure)");
+            report.add_at(&node.name, UNPROTECTED, detail);
+        }
     }
     if flag("data-dir").is_none() {
         report.add_at(&node.name, NO_DATA_DIR, "the data is in memory only");

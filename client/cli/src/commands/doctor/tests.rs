@@ -241,7 +241,7 @@ fn lost_majority_is_one_problem_whose_effects_share_its_remedy() {
         report.to_string(),
         "\
 PROBLEM  n2, n3 are down or cut off, so there is no majority for the cluster
-         Repair the network, or restart the missing nodes with their --data-dir. If their data is lost, as it is without that flag: `trandb cluster recover NAME...`.
+         Repair the network, or restart the missing nodes with their data directories. If their data is lost, as it is with --in-memory: `trandb cluster recover NAME...`.
 
 1 node examined: 1 problem, 0 warnings
 "
@@ -327,8 +327,14 @@ fn unfinished_recovery_explains_the_outage() {
 fn unwise_settings_are_reported() {
     finds("no_data_dir", |s| first(s).settings.clear());
     finds("unprotected", |s| {
-        first(s).exposure = Some("no --tokens".into());
+        first(s).exposure = Some("no --tls-cert".into());
     });
+    for port in ["listen", "peer-listen"] {
+        finds("unprotected", |s| {
+            set(s, "insecure", "true");
+            set(s, port, "0.0.0.0:1");
+        });
+    }
     finds("fsync_never", |s| set(s, "fsync", "never"));
     finds("version_held", |s| set(s, "hold-version", "true"));
     finds("settings_differ", |s| set(s, "dead-after", "1m"));

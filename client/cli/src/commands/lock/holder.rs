@@ -174,7 +174,7 @@ impl Holder<'_> {
         leadership: &Leadership,
         signals: &mut Signals,
     ) -> Result<(), Failure> {
-        let variables = [
+        let mut variables = vec![
             (
                 "TRANDB_FENCING_TOKEN",
                 leadership.fencing_token().to_string(),
@@ -182,6 +182,8 @@ impl Holder<'_> {
             ("TRANDB_LOCK_VERSION", leadership.version().to_string()),
             ("TRANDB_ENDPOINT", self.context.global.endpoint_list()),
         ];
+        let database = self.context.global.database.clone();
+        variables.extend(database.map(|id| ("TRANDB_DATABASE", id)));
         let (grace, lost) = (self.terms.kill_after, || {
             self.lost(": the command was ended")
         });
@@ -235,8 +237,9 @@ impl Holder<'_> {
         let found = timeout(LAST_CHECK_TIMEOUT, self.context.client.stat(self.name)).await;
         match found {
             Ok(Ok(Some(key))) if key.version == leadership.version() => Ok(()),
-            Ok(Ok(_)) => Err(self.lost(": the command has finished without it")),
-            _ => Ok(()),
+            Ok(Err(error)) if !error.is_wrong_database() => Ok(()),
+            Ok(_) => Err(self.lost(": the command has finished without it")),
+            Err(_) => Ok(()),
         }
     }
 

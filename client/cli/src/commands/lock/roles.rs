@@ -94,7 +94,7 @@ pub(super) async fn front_killed(front: Pid) -> Failure {
 }
 
 /// Starts the launcher with `variables`, and takes the keeper out of the job.
-pub(super) fn start_launcher(variables: [(&str, String); 3]) -> Result<ProcessTree, Failure> {
+pub(super) fn start_launcher(variables: Vec<(&str, String)>) -> Result<ProcessTree, Failure> {
     let mut launcher = child_with(KEEPER_PID);
     // Only the job's group may read from its terminal. Elsewhere a separate group keeps a signal to the job from
     // reaching the command twice.

@@ -168,6 +168,7 @@ fn run_line(context: &Context, Line { words, .. }: &Line<'_>, input: Stdio) -> R
     let timeout = humantime::format_duration(global.timeout);
     process
         .env("TRANDB_ENDPOINT", global.endpoint_list())
+        .envs(global.database.iter().map(|id| ("TRANDB_DATABASE", id)))
         .arg(format!("--timeout={timeout}"))
         .arg(format!("--retries={}", global.retries))
         .args(global.json.then_some("--json"))

@@ -64,6 +64,10 @@ async fn trandb(
 ) -> Result<(Vec<Node>, Vec<String>), Failure> {
     let builder = |url: &str| {
         let builder = Client::builder().endpoint(url).timeout(global.timeout);
+        let builder = global
+            .database
+            .iter()
+            .fold(builder, ClientBuilder::database);
         credentials.apply(builder.try_timeout(global.timeout))
     };
     let mut urls = global.endpoint_urls();

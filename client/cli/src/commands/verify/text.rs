@@ -134,7 +134,7 @@ impl Summary {
         if self.system == System::Trandb {
             writeln!(
                 f,
-                "\nLost writes are expected after a loss of memory without --data-dir, and after a recovery.\n\
+                "\nLost writes are expected after a loss of memory with --in-memory, and after a recovery.\n\
                  Otherwise this is a defect of TranDB. Report it with this output, these files, the logs of\n\
                  all nodes, and the bundle of `trandb doctor --bundle FILE`."
             )?;
