@@ -2,7 +2,9 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
+use http::{HeaderMap, HeaderValue};
 use tokio::time::{Instant, timeout_at};
+use trandb_common::claim::PARTIAL_HEADER;
 
 use crate::{
     Endpoint, TransportError, clock::Moment, database::Condition, error::Kind, transport::Progress,
@@ -41,6 +43,7 @@ pub(crate) struct Attempt {
     /// Whether an earlier attempt of the call has left the outcome unknown.
     pub(crate) follows_open: bool,
     pub(crate) database: Condition,
+    pub(crate) accepts_partial: bool,
 }
 
 impl Attempt {
@@ -56,6 +59,15 @@ impl Attempt {
             progress: Progress::new(),
             follows_open: false,
             database: Condition::None,
+            accepts_partial: false,
+        }
+    }
+
+    /// Adds the attempt's conditions to the headers of its request.
+    pub(crate) fn add_to(&self, headers: &mut HeaderMap) {
+        self.database.add_to(headers);
+        if self.accepts_partial {
+            headers.insert(PARTIAL_HEADER, HeaderValue::from_static("true"));
         }
     }
 

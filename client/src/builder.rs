@@ -295,7 +295,11 @@ impl ClientBuilder {
             warned: Warned::default(),
             clock: self.jitter_seed.map_or(Clock::Real, |_| Clock::Simulated),
         });
-        Ok(Client { sender, database })
+        Ok(Client {
+            sender,
+            database,
+            accepts_partial: false,
+        })
     }
 }
 

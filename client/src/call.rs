@@ -50,6 +50,7 @@ pub(crate) struct AttemptLimit(pub(crate) Duration);
 pub(crate) struct Call<'a> {
     sender: &'a Arc<Sender>,
     database: &'a Database,
+    accepts_partial: bool,
     request: &'a Request<Bytes>,
     effect: Effect,
     deadline: Instant,
@@ -86,6 +87,7 @@ impl<'a> Call<'a> {
         Self {
             sender,
             database: &client.database,
+            accepts_partial: client.accepts_partial,
             request,
             effect,
             deadline: Instant::now() + sender.timeout,
@@ -234,6 +236,7 @@ impl<'a> Call<'a> {
             attempt.standstill = attempt.standstill.min(*limit);
         }
         attempt.follows_open = self.open.is_some();
+        attempt.accepts_partial = self.accepts_partial;
         let unanswered_at = self.unanswered_at().get().map(Arc::as_ref);
         attempt.database = self.database.condition(&attempt.endpoint, unanswered_at);
         attempt

@@ -9,6 +9,16 @@ use trandb_common::{
 use crate::{Client, Error};
 
 impl Client {
+    /// Returns a clone that also reads the keys of an unfinished restore, or of a mirror's full copy. Some of them may be
+    /// missing. Other clients get the [reason](Error::reason) `loading`.
+    #[must_use]
+    pub fn accepting_partial(&self) -> Self {
+        Self {
+            accepts_partial: true,
+            ..self.clone()
+        }
+    }
+
     /// Returns the claims whose whole prefix the token may read, or all claims for an admin token.
     pub async fn list_claims(&self) -> Result<Vec<Claim>, Error> {
         Ok(self.read_json::<ClaimList>("/claims").await?.claims)

@@ -31,6 +31,8 @@ use crate::{
 pub struct Client {
     pub(crate) sender: Arc<Sender>,
     pub(crate) database: Database,
+    /// See [`accepting_partial`](Self::accepting_partial).
+    pub(crate) accepts_partial: bool,
 }
 
 impl Client {

@@ -111,7 +111,7 @@ impl Sender {
         attempt: &Attempt,
         mut request: Request<Bytes>,
     ) -> Result<Response<Bytes>, AttemptError> {
-        attempt.database.add_to(request.headers_mut());
+        attempt.add_to(request.headers_mut());
         if let Some(token) = &self.token {
             let sent = token.authorize(&mut request);
             if token.is_renewable() {

@@ -12,6 +12,9 @@ use crate::{Key, hexadecimal::hexadecimal_text, limits::KEY_BYTES_MAX};
 /// The most claims that a database can have.
 pub const CLAIMS_MAX: usize = 16;
 
+/// The header with which a request reads keys that a restore or a mirror has written only in part. Its value is `true`.
+pub const PARTIAL_HEADER: &str = "trandb-partial";
+
 /// The exclusive right to write the keys with a prefix. Two claims are the same only if all their fields are equal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -16,6 +16,7 @@ use crate::{error::Error, mirror, restore};
 /// Returns `false` if the claim has ended without a change of the key `trandb/mirror`. That key may be no state of this
 /// prefix, the token may lack the right to it, or the database may be full.
 pub async fn abandon(client: &Client, claim: &Claim) -> Result<bool, Error> {
+    let client = &client.accepting_partial();
     match claim.purpose {
         ClaimPurpose::Mirror => mirror::abandon(client, claim).await,
         _ => restore::abandon(client, claim).await.map(|()| true),

@@ -286,6 +286,7 @@ impl Client {
         let request =
             self.transaction_request(None, &operations, &Predicates::default(), || batch)?;
         match self
+            .accepting_partial()
             .send(Some(&key), Effect::Read, request, response::parse_commit)
             .await
         {

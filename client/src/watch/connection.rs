@@ -59,7 +59,7 @@ impl Connection {
         is_initial: bool,
     ) -> Result<(Self, Sse), AttemptError> {
         let open = |request| Self::open_once(client, &attempt, request, is_initial);
-        attempt.database.add_to(request.headers_mut());
+        attempt.add_to(request.headers_mut());
         if let Some(token) = &client.sender.token {
             let sent = token.authorize(&mut request);
             match open(request.clone()).await {

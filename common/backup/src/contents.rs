@@ -3,7 +3,7 @@
 use std::iter::zip;
 
 use serde_json::Value as Json;
-use trandb_common::{Key, Value};
+use trandb_common::{Key, Value, claim::ClaimId};
 
 use crate::Block;
 
@@ -62,11 +62,7 @@ impl Contents {
             return;
         };
         self.mirror_source = state["source"].to_string();
-        if state["cursor"].is_null()
-            || state["partial_until"].is_number()
-            || state["is_source_incomplete"] == true
-            || state["is_source_being_restored"] == true
-        {
+        if lacks_keys(&state) || state["partial_until"].is_number() {
             self.unfinished = Some(MIRROR_KEY);
         } else {
             self.mirror = prefix
@@ -94,6 +90,19 @@ impl Contents {
             _ => taken_at_ms,
         }
     }
+}
+
+/// Whether `state`, the value of [`MIRROR_KEY`], shows that the mirror with this `claim` lacks keys.
+pub fn mirror_is_loading(state: &Value, claim: ClaimId) -> bool {
+    let state: Json = serde_json::from_slice(state.as_bytes()).unwrap_or_default();
+    state["claim"] == claim.to_string() && lacks_keys(&state)
+}
+
+/// Whether a mirror is within a full copy, or has a source that lacks keys.
+fn lacks_keys(state: &Json) -> bool {
+    state["cursor"].is_null()
+        || state["is_source_incomplete"] == true
+        || state["is_source_being_restored"] == true
 }
 
 /// A close lower bound of the memory that a server needs for an entry. It packs entries of up to 255 bytes.

@@ -20,7 +20,7 @@ use trandb_common::{Key, Ttl, Value, limits::TRANSACTION_BYTES_MAX};
 
 use self::frames::{FrameReader, FrameWriter};
 pub use self::{
-    contents::{Contents, MIRROR_KEY, RESTORE_KEY, SHRINKAGE_MAX, memory_bytes},
+    contents::{Contents, MIRROR_KEY, RESTORE_KEY, SHRINKAGE_MAX, memory_bytes, mirror_is_loading},
     invalid::InvalidBackup,
 };
 

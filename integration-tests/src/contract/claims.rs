@@ -1,4 +1,4 @@
-//! Claims, and the writes that they exclude.
+//! Claims, and the writes and reads that they exclude.
 
 use super::Script;
 use crate::raw_http::Request;
@@ -57,7 +57,13 @@ fn claims() -> Vec<Request> {
         Request::put("/keys/m%2Fa", "").about("a put after the end"),
         with_claim(RESTORE, "take", "").about("all keys"),
         Request::put("/keys/m", "").about("a put during a restore"),
+        Request::get("/keys/m").about("a read during a restore"),
+        Request::get("/keys/m")
+            .header("trandb-partial", "true")
+            .about("a read that accepts a part of the keys"),
+        Request::get("/keys/trandb%2Frestore").about("the record of a restore"),
         with_claim(RESTORE, "end", ""),
+        Request::get("/keys/m").about("a read after the restore"),
         Request::get("/claims"),
         with_claim(&MIRROR.replace("aa", "AA"), "take", "").about("not an id"),
         with_claim(MIRROR, "steal", "").about("not an action"),

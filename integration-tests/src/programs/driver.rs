@@ -347,11 +347,13 @@ impl<'a, D: Backend> Driver<'a, D> {
         }
     }
 
-    /// Repeats a call until the faults let it have a result. The runner limits the time.
+    /// Repeats a call until the faults let it have a result, and ends the claims if a restore refuses it. The runner
+    /// limits the time.
     async fn insist(&self, call: Call) -> Reply {
         let request = lock(&self.generator).as_admin(call);
         loop {
             match self.send(&request).await {
+                reply if reply.reason() == Some("loading") => Box::pin(self.end_claims()).await,
                 reply if reply.is_undecided() => sleep(pause_after(&reply)).await,
                 reply => return reply,
             }

@@ -6,8 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use fastrand::Rng;
 use futures_util::future::join;
+use http::HeaderValue;
 use tokio::{sync::watch, time::sleep};
 use trandb_client::Client;
+use trandb_common::claim::PARTIAL_HEADER;
 use trandb_model::{
     api::{Call, Key, PREFIX, Page, Query, Range, Reply, Request, Row, Transaction, Write},
     judge::Moment,
@@ -268,13 +270,14 @@ impl Target<'_> {
         }
     }
 
+    /// Sends a call that also sees an unfinished copy.
     async fn send(&self, call: Call) -> Reply {
         let request = Request { call, token: None };
+        let mut http = request.to_http();
+        let accepts = HeaderValue::from_static("true");
+        http.headers_mut().insert(PARTIAL_HEADER, accepts);
         let endpoint = ENDPOINT.parse().expect("a legal endpoint");
-        let response = self
-            .port
-            .deliver(&endpoint, request.to_http(), Upload::Whole)
-            .await;
+        let response = self.port.deliver(&endpoint, http, Upload::Whole).await;
         response.map_or(Reply::Lost, |response| request.call.decode(&response))
     }
 }

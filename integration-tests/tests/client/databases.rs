@@ -2,7 +2,7 @@
 
 use std::{future::pending, net::SocketAddr, process::Stdio, time::Duration};
 
-use nix::sys::signal::Signal;
+use tokio::time::timeout;
 use trandb_client::{Client, ClientBuilder, Outcome};
 use trandb_integration_tests::{
     eventually,
@@ -10,6 +10,7 @@ use trandb_integration_tests::{
     process::{ServerProcess, run_cli},
     raw_http::{Request, send_request},
 };
+use trandb_processes::Signal;
 use trandb_server::TestServer;
 
 fn client_of(addresses: &[SocketAddr]) -> ClientBuilder {
@@ -20,7 +21,10 @@ fn client_of(addresses: &[SocketAddr]) -> ClientBuilder {
 async fn refusals_of(server: SocketAddr) -> usize {
     let client = client_of(&[server]).build().expect("legal");
     let metrics = client.metrics().await.expect("metrics");
-    metrics.lines().filter(|it| it.contains("\"421\"")).count()
+    metrics
+        .lines()
+        .filter(|it| it.contains("wrong_database") && !it.ends_with(" 0"))
+        .count()
 }
 
 #[tokio::test]
@@ -34,6 +38,12 @@ async fn addition_at_a_paused_server_reaches_no_other_database() {
             client.get("sum").await.expect("a response");
         }
         own.signal(Signal::SIGSTOP);
+        let probe = Request::get("/livez");
+        eventually("the server is paused", async || {
+            let response = send_request(own.address(), &probe);
+            timeout(Duration::from_millis(200), response).await.is_err()
+        })
+        .await;
         let resume = async {
             eventually("a refused hedge", async || {
                 refusals_of(other.address).await > 0
@@ -61,11 +71,11 @@ async fn server_that_has_lost_its_data_is_another_database() {
     drop(server);
     let _server = ServerProcess::start(&["--listen", &address.to_string()]);
 
+    let error = client.stat("payment").await.expect_err("refused");
+    assert!(error.is_wrong_database(), "{error}");
     let error = client.put("payment", "1").await.expect_err("refused");
     assert!(error.is_wrong_database(), "{error}");
     assert_eq!(error.outcome(), Outcome::NotCommitted);
-    let error = client.stat("payment").await.expect_err("refused");
-    assert!(error.is_wrong_database(), "{error}");
     assert_eq!(
         session.expect("a session").hold(pending::<()>()).await,
         None

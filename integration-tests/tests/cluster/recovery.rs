@@ -70,6 +70,11 @@ async fn single_survivor_recovers_twice() {
     let mut cluster = ProcessCluster::start(3).await;
     fill(&cluster).await;
     let mut version = read_version(&cluster, 0, "k0").await;
+    let client = super::moments::client(cluster.address(0));
+    client
+        .get("k0")
+        .await
+        .expect("the client learns the database");
     for (epoch, (left, dead)) in (2..).zip([(0, [1, 2]), (2, [0, 1])]) {
         wait_until_replicated(&cluster, 3).await;
         let response = post(&cluster, left, "/cluster/recover").await;
@@ -121,6 +126,7 @@ async fn single_survivor_recovers_twice() {
         write(&cluster, left, "k0", "k0").await;
         version = read_version(&cluster, left, "k0").await;
         cluster.ensure_ready().await;
+        client.get("k0").await.expect("still the same database");
         for number in 0..3 {
             assert_all_keys(&cluster, number).await;
             for group in groups(&cluster_status(&cluster, number).await) {

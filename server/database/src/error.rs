@@ -41,6 +41,8 @@ pub enum Error {
     TooStale,
     /// This node has no replica for a stale read, and knows no leader.
     NoReplica,
+    /// A restore or a mirror has written only a part of the keys.
+    Loading,
 }
 
 impl From<ShardError> for Error {

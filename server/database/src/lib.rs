@@ -3,7 +3,7 @@
 //! It knows neither HTTP nor where the commands of a shard are ordered.
 //!
 //! ```text
-//! Database            routing keys to shards, waiting for locked keys, expiry, listings, sessions
+//! Database            routing keys to shards, waiting for locked keys, expiry, listings, sessions, loading prefixes
 //!   transactions        two-phase commit over several shards
 //!   snapshots           one moment of a prefix, for any number of reads
 //!   backup              one moment of all shards, as a stream
@@ -42,7 +42,7 @@ pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,
-    database::{Database, PresentKeys, ShownTtl, StaleRead, ValueWithTtl, Written},
+    database::{Database, PresentKeys, ReadSet, ShownTtl, StaleRead, ValueWithTtl, Written},
     error::Error,
     shards::Shards,
 };

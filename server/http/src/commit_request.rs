@@ -44,6 +44,8 @@ pub struct CommitHead {
     pub format: Format,
     /// The `Idempotency-Key`.
     pub(crate) id: Option<TransactionId>,
+    /// See [`headers::accepts_partial`].
+    pub accepts_partial: bool,
 }
 
 /// Rejects the parameters that change the meaning of other requests. A transaction would run without them.
@@ -72,7 +74,11 @@ pub fn parse_commit_head(headers: &HeaderMap) -> Result<CommitHead, Rejection> {
     };
     headers::reject_unsupported_in_transaction(headers)?;
     let id = headers::idempotency_key(headers)?;
-    Ok(CommitHead { format, id })
+    Ok(CommitHead {
+        format,
+        id,
+        accepts_partial: headers::accepts_partial(headers),
+    })
 }
 
 /// Earlier transactions whose responses have arrived.

@@ -92,6 +92,12 @@ impl From<database::Error> for Rejection {
                 "This node has no replica that could answer the stale read, and it reaches no leader. Try another node.",
             )
             .with_reason(Reason::NoReplica),
+            database::Error::Loading => Self::new(
+                ErrorCode::NotReady,
+                "A restore or a mirror has written only a part of these keys. This request changed nothing. Wait for \
+                 its end, or repeat its command if it was interrupted. /claims shows its claim.",
+            )
+            .with_reason(Reason::Loading),
             database::Error::Unknown => Self::new(
                 ErrorCode::OutcomeUnknown,
                 "The write may have taken effect, or may still do so. Read the key to find out. A write with \

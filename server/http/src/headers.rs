@@ -9,6 +9,7 @@ use std::str;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use trandb_common::{
     ErrorCode, InvalidTtl, SessionId, TransactionId, Ttl, Version,
+    claim::PARTIAL_HEADER,
     wire::sessions::{FENCING_TOKEN_HEADER, SESSION_HEADER},
 };
 use trandb_engine::{Condition, Tags};
@@ -25,6 +26,11 @@ fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = 
 /// Returns whether the client waits for `100 Continue` before it sends the body.
 pub fn expects_continue(headers: &HeaderMap) -> bool {
     header_values(headers, header::EXPECT).next().is_some()
+}
+
+/// Returns whether the client also reads keys that a restore or a mirror has written only in part.
+pub fn accepts_partial(headers: &HeaderMap) -> bool {
+    header_values(headers, const { HeaderName::from_static(PARTIAL_HEADER) }).any(|it| it == "true")
 }
 
 /// Header with a client's id for a request, which the response repeats.

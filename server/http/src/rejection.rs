@@ -165,21 +165,24 @@ impl Rejection {
         if let Some(Some(current)) = problem.current_version {
             headers.insert(ETAG, etag(current));
         }
-        response
-            .extensions_mut()
-            .insert(ErrorCodeLabel(problem.code));
+        let extensions = response.extensions_mut();
+        extensions.insert(ErrorCodeLabel(problem.code));
+        if let Some(reason) = reason {
+            extensions.insert(reason);
+        }
         response
     }
 }
 
 /// Returns whether `response` suggests that this node is cut off or not ready. Its connection is then closed, because
-/// a balancer of TCP can lead only a new connection to another node.
+/// a balancer of TCP can lead only a new connection to another node. A loading prefix is the same at all nodes.
 pub(crate) fn ends_connection<B>(response: &Response<B>) -> bool {
     use ErrorCode::{NotReady, OutcomeUnknown, ShardUnavailable};
 
     let codes = [NotReady, ShardUnavailable, OutcomeUnknown].map(ErrorCode::as_str);
     let code = response.extensions().get::<ErrorCodeLabel>();
     code.is_some_and(|code| codes.contains(&&*code.0))
+        && response.extensions().get() != Some(&Reason::Loading)
 }
 
 /// Adds a receipt to the result of a write with an id.

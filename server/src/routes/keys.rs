@@ -8,7 +8,7 @@ use http::{
     request,
 };
 use trandb_common::{ErrorCode, Key, Version, path};
-use trandb_database::{self as database, Shards};
+use trandb_database::{self as database, ReadSet, Shards};
 use trandb_engine::{Mutation, Reply, Tags, Ttl, VersionedValue};
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody, etag,
@@ -41,9 +41,10 @@ pub(super) fn handle<S: Shards, B: RequestBody>(
     Ok(match head.method {
         Method::GET | Method::HEAD => {
             let (target, head_only) = (target(Right::Read)?, head.method == Method::HEAD);
-            match query_of_read(head) {
-                None => Box::pin(get(inner, target, head_only)),
-                Some(query) => Box::pin(get_with_query(inner, query.to_owned(), target, head_only)),
+            let is_gated = !headers::accepts_partial(headers);
+            match query_of_read(head).map(str::to_owned) {
+                None => Box::pin(get(inner, target, head_only, is_gated)),
+                Some(query) => Box::pin(get_with_query(inner, query, target, head_only, is_gated)),
             }
         }
         Method::PUT => {
@@ -138,7 +139,10 @@ async fn get<S: Shards>(
     inner: Arc<Inner<S>>,
     Target { key, preconditions }: Target,
     head_only: bool,
+    is_gated: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
+    let reads = is_gated.then_some(ReadSet::Keys(std::slice::from_ref(&key)));
+    inner.database.check_loaded(reads).await?;
     let found = inner.database.get_with_ttl(&key).await?;
     read_response(&inner, &key, found, &preconditions, head_only)
 }
@@ -149,6 +153,7 @@ async fn get_with_query<S: Shards>(
     query: String,
     Target { key, preconditions }: Target,
     head_only: bool,
+    is_gated: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let (database, keys) = (&inner.database, std::slice::from_ref(&key));
     let (mut staleness, query) = Staleness::parse(database, &query)?;
@@ -157,9 +162,12 @@ async fn get_with_query<S: Shards>(
         Some(snapshot) => Some(database.snapshots().get(snapshot, keys).await?),
         None => staleness.try_read(|stale| stale.get(keys))?,
     };
-    let found = match rows {
-        Some(mut rows) => rows.pop().flatten().map(|row| (row.found, row.ttl)),
-        None => database.get_with_ttl(&key).await?,
+    let found = if let Some(mut rows) = rows {
+        rows.pop().flatten().map(|row| (row.found, row.ttl))
+    } else {
+        let reads = is_gated.then_some(ReadSet::Keys(keys));
+        database.check_loaded(reads).await?;
+        database.get_with_ttl(&key).await?
     };
     let response = read_response(&inner, &key, found, &preconditions, head_only);
     Ok(staleness.mark(response.unwrap_or_else(Rejection::into_response)))

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use serde::Serialize;
 use trandb_common::{SnapshotId, wire::keys::KeyCount};
-use trandb_database::{self as database, Shards};
+use trandb_database::{self as database, ReadSet, Shards};
 use trandb_engine::ListQuery;
 use trandb_http::{
     commit_request::Format,
@@ -56,10 +56,13 @@ pub(super) async fn list<S: Shards>(call: Call<S>) -> Result<Response, Rejection
     }
     let demand = Some(Demand::of_listing(&listing));
     in_flight.admit(&mut permit, database, demand).await?;
+    let reads = call.gated(ReadSet::Ranges(&ranges), moment.snapshot);
+    database.check_loaded(reads).await?;
     let read = |snapshot| database.list_in(snapshot, &ranges, &folders, shown);
     let (mut page, consistent) = moment
         .read(database, &listing, read, |page| page.next.clone())
         .await?;
+    database.check_loaded(reads).await?;
     page.consistent = consistent;
     Ok(staleness.mark(json_response(permit, &page)?))
 }
@@ -93,7 +96,11 @@ pub(super) async fn count<S: Shards>(call: Call<S>) -> Result<Response, Rejectio
     {
         (count, None)
     } else {
-        moment.read(database, &range, read, |_| None).await?
+        let reads = call.gated(ReadSet::Ranges(ranges), moment.snapshot);
+        database.check_loaded(reads).await?;
+        let counted = moment.read(database, &range, read, |_| None).await?;
+        database.check_loaded(reads).await?;
+        counted
     };
     let counted = KeyCount { count, consistent };
     Ok(staleness.mark(json_response(in_flight.empty_permit(), &counted)?))

@@ -12,7 +12,7 @@ use trandb_common::{
     },
 };
 use trandb_database::{
-    Database, Shards,
+    Database, ReadSet, Shards,
     transactions::{self, Committed, TransactionSpec},
 };
 use trandb_engine::{ListQuery, Page, RangeRow, ValidTransaction, VersionedValue};
@@ -79,7 +79,13 @@ pub(super) async fn get<S: Shards>(call: Call<S>) -> Result<Response<ResponseBod
     inner.in_flight.admit(&mut permit, database, demand).await?;
     let (found, page) = match (stale, snapshot, range) {
         (Some(result), ..) => result,
-        (None, None, _) => read_now(database, &body).await?,
+        (None, None, _) => {
+            let reads = call.gated(ReadSet::Transaction(&body), None);
+            database.check_loaded(reads).await?;
+            let result = read_now(database, &body).await?;
+            database.check_loaded(reads).await?;
+            result
+        }
         (None, Some(id), Some(read)) => of_page(database.snapshots().page(id, read).await?),
         (None, Some(id), None) => of_rows(database.snapshots().get(id, keys).await?),
     };

@@ -52,8 +52,8 @@ use axum::{
 };
 use http::{Method, Request, Response, header::CONTENT_LENGTH, request};
 use serde::de::DeserializeOwned;
-use trandb_common::{ErrorCode, Key, Mutation, TransactionId, Value, wire::Limits};
-use trandb_database::{Database, Shards, ValueWithTtl, shards::MaybeBoxed};
+use trandb_common::{ErrorCode, Key, Mutation, SnapshotId, TransactionId, Value, wire::Limits};
+use trandb_database::{Database, ReadSet, Shards, ValueWithTtl, shards::MaybeBoxed};
 use trandb_engine::Reply;
 use trandb_http::{
     Arrival, HandlerFuture, Service,
@@ -146,6 +146,11 @@ impl<S> Call<S> {
     fn query(&self) -> Result<&str, Rejection> {
         headers::reject_conditions(&self.head.method, &self.head.headers)?;
         Ok(self.head.uri.query().unwrap_or_default())
+    }
+
+    /// Returns the `reads` that must not be [loading](Database::check_loaded). A snapshot was checked when it was opened.
+    fn gated<'a>(&self, reads: ReadSet<'a>, snapshot: Option<SnapshotId>) -> Option<ReadSet<'a>> {
+        (snapshot.is_none() && !headers::accepts_partial(&self.head.headers)).then_some(reads)
     }
 
     /// Reads the options of a request from its body, which is JSON whatever its media type. `example` shows some.

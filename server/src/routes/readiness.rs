@@ -1,12 +1,13 @@
 //! `GET /readyz`.
 //!
 //! A server that can serve reads and deletes is ready, so that load balancers keep sending them. If it refuses
-//! other writes for lack of space, it is *degraded*: the body says so, and the status is 503 only with `strict`.
+//! other writes for lack of space, it is *degraded*: the body says so, and the status is 503 only with `strict`. So is a
+//! server with a loading prefix, since the restore or the mirror may have to pass the same load balancer.
 
 use std::collections::BTreeSet;
 
 use trandb_cluster::{node::ProblemKind, node_health::MemoryUsage};
-use trandb_common::{ErrorCode, wire::cluster::ClusterOverview};
+use trandb_common::{ErrorCode, Reason, wire::cluster::ClusterOverview};
 use trandb_database::Shards;
 use trandb_http::{Phase, rejection::Rejection};
 use trandb_storage::DiskState;
@@ -17,7 +18,7 @@ use super::{Call, Inner, draining, evicted};
     get, path = "/readyz", tag = "operation", operation_id = "readyz",
     summary = "Readiness check",
     description = "The body is `ok`. It begins with `degraded` while a full disk or a full budget refuses writes, \
-        or another node has a problem that `/cluster` lists.",
+        a restore or a mirror's full copy is unfinished, or another node has a problem that `/cluster` lists.",
     params(
         ("verbose" = Option<String>, Query, description = "List the individual checks. The value is ignored"),
         ("strict" = Option<String>, Query, description = "Fail if the server is degraded. The value is ignored"),
@@ -57,7 +58,7 @@ pub(super) async fn readyz<S: Shards>(call: Call<S>) -> Result<String, Rejection
         };
         check("cluster", cluster.report.status.ready, rejection);
     }
-    let degraded = degradation(inner, &cluster, disk);
+    let degraded = degradation(inner, &cluster, disk).await;
     lines.extend(degraded.clone());
     if let Some(degraded) = degraded.as_ref().filter(|_| has("strict")) {
         let detail = format!("The server is {degraded}. See /cluster.");
@@ -74,11 +75,12 @@ pub(super) async fn readyz<S: Shards>(call: Call<S>) -> Result<String, Rejection
 }
 
 /// Names the kinds of all problems. The route is public, so it names no member.
-fn degradation<S: Shards>(
+async fn degradation<S: Shards>(
     inner: &Inner<S>,
     cluster: &ClusterOverview,
     disk: Option<DiskState>,
 ) -> Option<String> {
+    let is_loading = inner.database.is_loading().await;
     let report = inner.database.shards().memory();
     let memory = MemoryUsage {
         limit: (inner.settings.limits.memory_bytes_max).saturating_sub(report.shortfall),
@@ -90,6 +92,7 @@ fn degradation<S: Shards>(
     kinds.extend(memory.is_full().then(|| ProblemKind::MemoryFull.name()));
     let has_full_outcomes = report.has_full_outcomes();
     kinds.extend(has_full_outcomes.then(|| ProblemKind::OutcomesFull.name()));
+    kinds.extend(is_loading.then(|| Reason::Loading.as_str()));
     (!kinds.is_empty()).then(|| format!("degraded: {}", Vec::from_iter(kinds).join(" ")))
 }
 

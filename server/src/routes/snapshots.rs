@@ -6,6 +6,7 @@ use trandb_common::{
     limits::{SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX},
     wire::snapshots::{OpenedSnapshot, SnapshotRequest},
 };
+use trandb_database::ReadSet;
 use trandb_database::{Error, Shards, watch::cursor_text};
 use trandb_engine::ViewError;
 use trandb_http::{
@@ -54,7 +55,13 @@ pub(super) async fn open<S: Shards>(
     if let Some(problem) = call.principal.prefix_refusal(Right::Read, &prefix) {
         return Err(problem.into());
     }
-    let snapshot = call.inner.database.snapshots().open(prefix, ttl).await?;
+    let (database, reads) = (
+        &call.inner.database,
+        call.gated(ReadSet::Prefix(&prefix), None),
+    );
+    database.check_loaded(reads).await?;
+    let snapshot = database.snapshots().open(prefix.clone(), ttl).await?;
+    database.check_loaded(reads).await?;
     let opened = OpenedSnapshot::new(snapshot.id(), cursor_text(snapshot.cursor()), ttl);
     snapshot.keep();
     Ok(encode_response(&call.inner.in_flight, &opened))

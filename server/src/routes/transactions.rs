@@ -15,16 +15,14 @@ use trandb_common::{
     wire::transaction::{Decision, Status},
 };
 use trandb_database::{
-    Shards,
+    ReadSet, Shards,
     transactions::{self, Error, TransactionSpec},
 };
 use trandb_engine::ValidTransaction;
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody,
     commit::{response, result_bytes},
-    commit_request::{
-        Acknowledged, CommitHead, Format, parse_body, parse_commit_head, reject_query,
-    },
+    commit_request::{Acknowledged, CommitHead, parse_body, parse_commit_head, reject_query},
     encode::{encode_read_response, encode_response, encode_write_response},
     headers,
     in_flight::Permit,
@@ -112,25 +110,22 @@ pub(super) fn begin<S: Shards>(
     let unfinished = principal
         .share()
         .map(|share| share.begin_operations(transaction.body.keys().count()));
-    Ok(Box::pin(run(
-        inner,
-        transaction,
-        head.format,
-        permit,
-        unfinished,
-    )))
+    Ok(Box::pin(run(inner, transaction, head, permit, unfinished)))
 }
 
 /// Runs a transaction once there is room for its results, and encodes them.
 async fn run<S: Shards>(
     inner: Arc<Inner<S>>,
     transaction: TransactionSpec,
-    format: Format,
+    head: CommitHead,
     mut permit: Permit,
     _unfinished: Option<Unfinished>,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let body = transaction.body.clone();
-    let has_id = transaction.id.is_some();
+    let (has_id, format) = (transaction.id.is_some(), head.format);
+    let claim_action = body.predicates().and_then(|all| Some(all.claim()?.1));
+    let is_gated = claim_action.is_none() && !head.accepts_partial;
+    let reads = is_gated.then_some(ReadSet::Transaction(&body));
     let receipt = transaction
         .id
         .map(|id| inner.database.receipt(id, &body.home_key()));
@@ -138,13 +133,10 @@ async fn run<S: Shards>(
     let room = async {
         permit.book_work(body.keys())?;
         in_flight.check_leaders(&inner.database, body.keys(), Some(&body))?;
-        in_flight
-            .admit(
-                &mut permit,
-                &inner.database,
-                Demand::of_transaction(&body, has_id),
-            )
-            .await
+        inner.database.check_loaded(reads).await?;
+        let demand = Demand::of_transaction(&body, has_id);
+        let places = in_flight.admit(&mut permit, &inner.database, demand);
+        Ok::<_, Rejection>(places.await?)
     };
     let committed = match room.await {
         Ok(_places) => inner.database.transact(transaction).await,
@@ -153,6 +145,11 @@ async fn run<S: Shards>(
             .await
             .ok_or(refusal)?,
     };
+    if claim_action == Some(ClaimAction::Take) && committed.is_ok() {
+        Box::pin(inner.database.announce_claim()).await;
+    } else if !has_id && !body.has_writes() {
+        inner.database.check_loaded(reads).await?;
+    }
     let response = match committed {
         Ok(committed) if has_id || body.has_writes() => {
             let bytes = result_bytes(&committed);

@@ -18,7 +18,7 @@ use trandb_common::{
     wire::watch::HEARTBEAT_HEADER,
 };
 use trandb_database::{
-    PresentKeys, Shards,
+    PresentKeys, ReadSet, Shards,
     ceiling::Measure,
     clock::wall_clock,
     watch::{FullWatcher, Selection, WatchError, Watcher, parse_cursor},
@@ -27,6 +27,7 @@ use trandb_engine::Cursor;
 use trandb_http::{
     connection::FEW_CONNECTIONS,
     event_chunks::Chunk,
+    headers::accepts_partial,
     in_flight::PageTurn,
     rejection::Rejection,
     watch_problem,
@@ -99,7 +100,14 @@ pub(super) async fn watch<S: Shards>(call: Call<S>) -> Result<Response, Rejectio
             (Source::Full(Box::new(watcher)), ready)
         }
         (false, true) if cursor.is_none() => {
+            let reads = match &selection {
+                Selection::Prefix(prefix) => ReadSet::Prefix(prefix),
+                Selection::Key(key) => ReadSet::Keys(std::slice::from_ref(key)),
+            };
+            let reads = (!accepts_partial(&head.headers)).then_some(reads);
+            inner.database.check_loaded(reads).await?;
             let (present, watcher) = inner.database.watch_with_present_keys(&selection).await?;
+            inner.database.check_loaded(reads).await?;
             let ready = Watcher::<S>::READY_FOR_PRESENT_KEYS.into();
             (Source::Shared(Some(Box::new(present)), watcher), ready)
         }

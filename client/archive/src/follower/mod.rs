@@ -95,7 +95,7 @@ impl Follower {
     /// Creates a follower that keeps each moment for at least `keep`. `client` reaches the database in `place`.
     pub fn new(client: Client, place: Place, archive: Archive, keep: Duration) -> Self {
         Self {
-            client: client.across_databases(),
+            client: client.across_databases().accepting_partial(),
             place,
             archive,
             keep,

@@ -50,6 +50,7 @@ pub async fn compare(
     target: &Client,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<Comparison>, Error> {
+    let (source, target) = (&source.accepting_partial(), &target.accepting_partial());
     let snapshots = Snapshots::default();
     let result = tokio::select! {
         () = stop => Ok(None),

@@ -109,7 +109,12 @@ impl Mirror {
             check_confirmed(&facts, &survey)?;
         }
         (state.replaced, state.is_exclusive) = (None, true);
-        target.commit(Vec::new(), state).await?;
+        if has_claim {
+            // Only the response to this action tells that all nodes refuse the reads of the prefix.
+            target.take_claim(state).await?;
+        } else {
+            target.commit(Vec::new(), state).await?;
+        }
         let mut memory = self.memory();
         (memory.start_over, memory.has_tentative_claim) = (None, false);
         Ok(survey)

@@ -113,8 +113,8 @@ impl Mirror {
         start_over: Option<StartOver>,
     ) -> Self {
         Self {
-            source: source.across_databases(),
-            target: target.across_databases(),
+            source: source.across_databases().accepting_partial(),
+            target: target.across_databases().accepting_partial(),
             prefix,
             snapshots: Snapshots::default(),
             memory: Mutex::new(Memory {

@@ -51,7 +51,7 @@ pub enum Consent {
 /// Makes a mirror a database of its own. A process that still mirrors into it fails. After an error the call can be
 /// repeated. Returns the moment of the source that the database holds.
 pub async fn promote(client: &Client, consent: Consent) -> Result<Time, Error> {
-    end_mirror(client, Ending::Promotion(consent)).await
+    end_mirror(&client.accepting_partial(), Ending::Promotion(consent)).await
 }
 
 /// See [`abandon`](crate::abandon).

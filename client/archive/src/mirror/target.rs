@@ -55,6 +55,7 @@ pub(super) fn to_json(state: &impl Serialize) -> String {
 impl MirrorState {
     /// Reads the state of the mirror in `target`, and checks that its keys are those of one moment of the source.
     pub async fn check(client: &Client) -> Result<Self, Error> {
+        let client = &client.accepting_partial();
         let target = Target::open(client, None).await?;
         target.check_moment()?;
         // A shard that is down may have lost its keys. A listing needs all shards.

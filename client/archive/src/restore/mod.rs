@@ -50,7 +50,7 @@ pub async fn restore(
     resume: Resume,
     warn_unclaimed: impl FnOnce(),
 ) -> Result<(), Error> {
-    let reader = &mut Reader::new(origin);
+    let (target, reader) = (&target.accepting_partial(), &mut Reader::new(origin));
     let (found, record) = survey(target, reader, resume).await?;
     // With a pipe, the keys of clients show only after the first writes.
     if found.may_be_in_use && reader.origin.can_rewind() {
@@ -105,7 +105,7 @@ pub async fn rehearse_restore(
     origin: &mut impl Origin,
     resume: Resume,
 ) -> Result<u64, Error> {
-    let reader = &mut Reader::new(origin);
+    let (target, reader) = (&target.accepting_partial(), &mut Reader::new(origin));
     let (found, _) = survey(target, reader, resume).await?;
     let present = count_part(target, reader, found.may_add).await?;
     reader.check_whole()?;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Event, Record};
+use super::{Event, Record, loading};
 use crate::{
     api::{
         ChangeKind, Check, Claim, Committed, Id, Key, Range, Read, Row, Rows, Transaction, Version,
@@ -59,6 +59,8 @@ pub(super) enum Fact<'a> {
     IsExcluded(&'a Transaction, &'a str),
     /// A claim covers one of the keys.
     CoversAny(BTreeSet<&'a Key>),
+    /// A restore claims a part of the ranges.
+    IsLoading(Vec<Range>),
     /// The claim exists, or does not.
     HasClaim(&'a Claim, bool),
     /// Exactly the events before the cut have happened.
@@ -157,6 +159,7 @@ impl Fact<'_> {
             | Self::IsTooLarge(..)
             | Self::IsExcluded(..)
             | Self::CoversAny(_)
+            | Self::IsLoading(_)
             | Self::HasClaim(..)
             | Self::IsAt(_)
             | Self::ShownBy(..) => Vec::new(),
@@ -271,6 +274,10 @@ impl Fact<'_> {
             Self::CoversAny(keys) => (
                 keys.iter().any(|key| store.claims.cover(key)),
                 "a deletion is refused although the claims allow it",
+            ),
+            Self::IsLoading(ranges) => (
+                (store.claims.iter()).any(|claim| loading::may_refuse(claim, ranges)),
+                "a read is refused although no restore claims its keys",
             ),
             Self::HasClaim(claim, exists) => (
                 store.claims.contains(claim) == *exists,

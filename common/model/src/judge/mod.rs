@@ -4,8 +4,8 @@
 //! Those events name the order of the changes of each key, and their versions. The judge checks them as well.
 //!
 //! 1. `responses` checks each reply by itself: rights, errors, and the form of pages.
-//! 2. `outcomes`, `acknowledgements`, `snapshots`, `stale_reads`, `watches` and `copies` check the rules that span several
-//!    calls.
+//! 2. `outcomes`, `acknowledgements`, `snapshots`, `stale_reads`, `loading`, `watches` and `copies` check the rules that
+//!    span several calls.
 //! 3. `steps` splits the calls into steps, each of which has to happen at one moment.
 //! 4. `search` looks for an order of the steps that agrees with real time, the events and the specification.
 //!
@@ -19,6 +19,7 @@ mod actions;
 mod copies;
 mod folders;
 mod history;
+mod loading;
 mod outcomes;
 mod replicas;
 mod responses;
@@ -69,6 +70,9 @@ pub fn judge_without_events(history: &History) -> Result<(), String> {
 fn check_replies(history: &History) -> Result<(), String> {
     for record in &history.records {
         responses::check(record, history).map_err(|anomaly| format!("{anomaly}: {record}"))?;
+        if loading::is_ignored_by(record, history) {
+            return Err(format!("a read is served during a restore: {record}"));
+        }
     }
     snapshots::check_lifetimes(history)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{History, Record, folders::Folders};
+use super::{History, Record, folders::Folders, loading};
 use crate::{
     api::{Call, Claim, Page, Problem, Query, Read, ReadCondition, Reply, Rows, Token, Write},
     spec::{CLAIM_ENDED, CLAIMED},
@@ -114,6 +114,7 @@ fn check_transient(
             environment.has_small_budgets && !only_frees,
             "a request is refused for lack of memory",
         ),
+        503 if loading::explains(record, problem, history) => Ok(()),
         503 if problem.code == "overloaded" && environment.has_small_budgets => Ok(()),
         503 if problem.reason == "too_many_snapshots" && environment.has_few_snapshots => Ok(()),
         503 if problem.code == "not_ready" && is_strict && environment.has_small_budgets => Ok(()),

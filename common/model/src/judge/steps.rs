@@ -9,6 +9,7 @@ use super::{
     Event, History, Moment, Record, Watch,
     actions::{Action, Cut, Deletion, Fact, view_of},
     folders::Folders,
+    loading::gated_reads,
     outcomes::{Attempt, Outcome, attempts},
     responses::{DELETION_LIMIT, refusal},
     snapshots,
@@ -212,6 +213,10 @@ impl<'a> Splitter<'a> {
     fn add_call(&mut self, record: &'a Record) -> Result<(), String> {
         let is_undecided = record.reply.is_undecided();
         match (&record.request.call, &record.reply) {
+            (call, reply) if reply.reason() == Some("loading") => {
+                let fact = Fact::IsLoading(gated_reads(call));
+                self.add(record, Action::Observe(vec![fact]));
+            }
             (Call::Read(query, None), _) => self.add_read(record, query),
             (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
             (Call::Write(transaction) | Call::Commit(transaction), reply)

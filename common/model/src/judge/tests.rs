@@ -1,5 +1,6 @@
 //! Each anomaly in a small history, beside a legal history that differs from it in one detail.
 
+mod loading;
 mod refusals;
 mod search;
 

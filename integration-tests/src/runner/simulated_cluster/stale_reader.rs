@@ -72,7 +72,8 @@ pub(super) async fn run(
     }
 }
 
-/// Returns the node's replicas of the shards that `query` needs, or `None` if the node lacks one of them.
+/// Returns the node's replicas of the shards that `query` needs, or `None` if the node lacks one of them. With a
+/// claim on its keys, the read may go to a leader.
 fn inspect(app: &App<ServerShards>, node: &Node, query: &Query) -> Option<Replicas> {
     let shards = app.database().shards();
     let (cluster, layout) = (shards.cluster_admin()?, shards.layout());
@@ -87,10 +88,14 @@ fn inspect(app: &App<ServerShards>, node: &Node, query: &Query) -> Option<Replic
         ..ListQuery::new(PREFIX, usize::MAX)
     };
     let (mut rows, mut oldest) = (Vec::new(), ReplicaAge::Known(Duration::ZERO));
+    let (ranges, mut is_claimed) = (query.keys(), false);
     for shard in needed {
         let age = cluster.read_own_replica(shard, &mut |replica| {
             rows.extend(replica.list(&all).iter().map(to_row));
-        })?;
+            let mut claims = replica.held_claims().iter();
+            is_claimed = claims.any(|claim| ranges.iter().any(|it| claim.overlaps(&it.prefix)));
+        });
+        let age = age.filter(|_| !is_claimed)?;
         oldest = oldest.max(age);
     }
     let age = match oldest {

@@ -19,6 +19,7 @@ mod expiry;
 mod fixtures;
 mod followed;
 mod incomplete_sources;
+mod loading;
 mod long_lists;
 mod mirrored;
 mod moved;

@@ -12,14 +12,17 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::{Request, Response, Uri};
+use http::{HeaderMap, HeaderName, Request, Response, Uri};
 use serde_json::{Value, json};
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
     time::Instant,
 };
-use trandb_client::{BodyStream, Client, Endpoint, TowerTransport, Transport, TransportError};
+use trandb_client::{
+    BodyStream, Client, ClientBuilder, Endpoint, RetryPolicy, TowerTransport, Transport,
+    TransportError,
+};
 use trandb_common::wire::cluster::{GroupStatus, ReplicaRole};
 use trandb_integration_tests::in_process::InProcessServer;
 
@@ -223,11 +226,31 @@ impl Site {
     }
 
     pub(super) fn client_with(&self, fuse: &Arc<Fuse>) -> Client {
+        self.builder(fuse).build().expect("legal")
+    }
+
+    pub(super) fn client_without_retries(&self) -> Client {
+        let builder = self.builder(&Arc::default()).retries(RetryPolicy::none());
+        builder.build().expect("legal")
+    }
+
+    fn builder(&self, fuse: &Arc<Fuse>) -> ClientBuilder {
         let builder = Client::builder().endpoint(&self.endpoint);
-        builder
-            .transport(Link(self.clone(), Arc::clone(fuse)))
-            .build()
-            .expect("legal")
+        builder.transport(Link(self.clone(), Arc::clone(fuse)))
+    }
+
+    /// Adapts `request` to the server, whose own id is new after each restart. A request that names the site's id
+    /// passes without it. Returns the headers for a request that asks for the id.
+    fn translate_id(&self, request: &mut Request<Bytes>) -> HeaderMap {
+        const NAME: HeaderName = HeaderName::from_static("trandb-database");
+        let id = format!("{:016x}", self.state().id);
+        let (headers, mut told) = (request.headers_mut(), HeaderMap::new());
+        match headers.remove(NAME) {
+            Some(asks) if asks == "?" => told.insert(NAME, id.parse().expect("a value")),
+            Some(other) if other != id => headers.insert(NAME, other),
+            _ => None,
+        };
+        told
     }
 
     fn describe(&self, overview: &Bytes) -> Bytes {
@@ -303,7 +326,9 @@ impl Transport for Link {
             tokio::time::sleep(delay).await;
         }
         let server = TowerTransport::new(site.state().server.app.clone());
-        let response = server.send(endpoint, request).await?;
+        let told = site.translate_id(&mut request);
+        let mut response = server.send(endpoint, request).await?;
+        response.headers_mut().extend(told);
         fuse.step().await;
         Ok(response.map(|body| {
             if is_overview {
@@ -317,12 +342,14 @@ impl Transport for Link {
     async fn open(
         &self,
         endpoint: &Endpoint,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
     ) -> Result<Response<BodyStream>, TransportError> {
         self.1.step().await;
         let (site, mut restarts) = (self.0.clone(), self.0.restarts.subscribe());
         let server = TowerTransport::new(site.state().server.app.clone());
-        let response = server.open(endpoint, request).await?;
+        let told = site.translate_id(&mut request);
+        let mut response = server.open(endpoint, request).await?;
+        response.headers_mut().extend(told);
         let restarted = async move { drop(restarts.changed().await) };
         Ok(response.map(|body| {
             body.take_until(restarted)

@@ -33,9 +33,10 @@ fn entry(key: &str, value: &[u8], ttl: Option<Ttl>, now: u64) -> (String, (Strin
     )
 }
 
-/// The keys of a database at the true time `now`, without the state of a mirror.
+/// The keys of a database at the true time `now`, without the state of a mirror. Some may be missing.
 pub(super) async fn keys_of(client: &Client, now: u64) -> Keys {
     let entries: Vec<_> = client
+        .accepting_partial()
         .list("")
         .stream_values()
         .try_collect()

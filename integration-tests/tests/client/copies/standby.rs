@@ -230,7 +230,8 @@ async fn copy_from_a_cluster_that_is_killed_at_any_step_goes_on_unless_the_clust
         fuse.arm(steps);
         let killed = fuse.guard(run(&source, target.client_with(&fuse), None));
         killed.await;
-        let copied = target.client().get("k").await.expect("read");
+        let copied = target.client().accepting_partial().get("k").await;
+        let copied = copied.expect("read");
         sleep(Duration::from_secs(1)).await;
         if goes_back {
             let older = async |client: &Client| drop(client.put("k", "older").await);
@@ -240,8 +241,9 @@ async fn copy_from_a_cluster_that_is_killed_at_any_step_goes_on_unless_the_clust
         unconfirmed += usize::from(matches!(refusal, Some(MirrorError::Unconfirmed { .. })));
         assert_eq!(refusal.is_some(), goes_back && copied.is_some(), "{steps}");
         if copied.is_some() {
-            let kept = target.client().get("k").await.expect("read");
-            assert_eq!(kept.expect("a key").value, "v".as_bytes(), "{steps}");
+            let kept = target.client().accepting_partial().get("k").await;
+            let kept = kept.expect("read").expect("a key");
+            assert_eq!(kept.value, "v".as_bytes(), "{steps}");
         }
     }
     assert!(unconfirmed > 0);

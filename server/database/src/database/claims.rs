@@ -35,7 +35,11 @@ impl<S: Shards> Database<S> {
     }
 
     /// Reads the claims of one shard, as soon as no change is pending there.
-    async fn claims_of(&self, shard: ShardId, deadline: Instant) -> Result<Vec<Claim>, Error> {
+    pub(super) async fn claims_of(
+        &self,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<Vec<Claim>, Error> {
         loop {
             // Subscribed before the query, so that no release is missed.
             let released = self.shards.lock_released(shard);

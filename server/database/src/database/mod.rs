@@ -6,6 +6,7 @@
 mod claims;
 mod expiry;
 mod key_wait;
+mod loading;
 mod present_keys;
 mod ranges;
 mod session_deletion;
@@ -32,8 +33,8 @@ use trandb_engine::{
 };
 use trandb_trace::{Instrument as _, Stage};
 
-use self::{key_wait::KeyWait, session_deletion::SessionDeletions};
-pub use self::{present_keys::PresentKeys, ranges::ShownTtl, stale::StaleRead};
+use self::{key_wait::KeyWait, loading::LoadView, session_deletion::SessionDeletions};
+pub use self::{loading::ReadSet, present_keys::PresentKeys, ranges::ShownTtl, stale::StaleRead};
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
@@ -72,6 +73,7 @@ pub struct Database<S> {
     watches: Watches<S>,
     snapshots: Snapshots<S>,
     session_deletions: SessionDeletions,
+    load_view: LoadView,
 }
 
 impl<S: Shards> Database<S> {
@@ -84,6 +86,7 @@ impl<S: Shards> Database<S> {
             known_id: OnceLock::new(),
             runs: Vec::new(),
             session_deletions: SessionDeletions::default(),
+            load_view: LoadView::new(),
             watches: Watches::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             snapshots: Snapshots::new(Arc::clone(&shards), Arc::clone(transactions.context())),
             transactions,
@@ -457,13 +460,15 @@ impl<S: Shards> Database<S> {
         Receipt::new(id, self.shards.layout().slot(key).0)
     }
 
-    /// Resolves abandoned transactions, and removes expired keys and sessions, until the future is dropped.
+    /// Resolves abandoned transactions, removes expired keys and sessions, and looks for loading prefixes, until the
+    /// future is dropped.
     pub async fn run_maintenance(&self) {
-        futures_util::future::join4(
+        futures_util::future::join5(
             self.transactions.run_resolver(),
             self.transactions.run_crash_cleanup(),
             self.run_expiry(),
             self.run_session_expiry(),
+            self.run_view_renewal(),
         )
         .await;
     }

@@ -5,13 +5,19 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use tokio::task::yield_now;
-use trandb_common::{Key, predicate::RangeRead, wire::keys::KeyPage};
+use trandb_backup::mirror_is_loading;
+use trandb_common::{
+    Key,
+    claim::{Claim, ClaimPurpose},
+    predicate::RangeRead,
+    wire::keys::KeyPage,
+};
 use trandb_engine::{
     FolderQuery, Folders, Layout, Limit, ListQuery, ListedEntry, LogTime, Page, Query, QueryReply,
     RangeRow, Shard, ShardId, ViewError, Withheld,
 };
 
-use super::ranges::key_page;
+use super::{ReadSet, loading::mirror_key, ranges::key_page};
 use crate::{
     ClusterAdmin, Database, Error, Shards, ShownTtl, cluster_admin::ReplicaAge,
     first_keys::keep_first_keys,
@@ -67,7 +73,7 @@ impl StaleRead<'_> {
         }
         let (mut rows, now) = (vec![None; keys.len()], self.now);
         let read = by_shard.into_iter().try_for_each(|(shard, indexes)| {
-            self.read(shard, |shard| {
+            self.read(shard, ReadSet::Keys(keys), |shard| {
                 for &index in &indexes {
                     rows[index] = shard.stale_row(&keys[index], now);
                 }
@@ -83,9 +89,14 @@ impl StaleRead<'_> {
     /// Returns a page of keys with their values. `read` must have a limit.
     pub fn page(&mut self, read: &RangeRead) -> Result<Option<Page>, Error> {
         let (layout, now) = (self.layout, self.now);
+        let reads = ReadSet::Prefix(&read.range.prefix);
         let parts = layout
             .shards_of(&read.range.prefix)
-            .map(|shard| self.read(shard, |shard| shard.stale_part(read, layout.count(), now)))
+            .map(|shard| {
+                self.read(shard, reads, |shard| {
+                    shard.stale_part(read, layout.count(), now)
+                })
+            })
             .collect();
         Ok(self
             .finish(parts)?
@@ -114,10 +125,12 @@ impl StaleRead<'_> {
                 has_session_ttls: shown == ShownTtl::OfCopy,
             };
             for shard in self.layout.shards_of(&range.prefix) {
-                keys.extend(self.read(shard, |shard| match shown {
-                    ShownTtl::Own if folders.is_flat() => shard.list(&query.listing),
-                    _ => shard.list_folders(&query),
-                })?);
+                keys.extend(
+                    self.read(shard, ReadSet::Ranges(ranges), |shard| match shown {
+                        ShownTtl::Own if folders.is_flat() => shard.list(&query.listing),
+                        _ => shard.list_folders(&query),
+                    })?,
+                );
                 keep_first_keys(&mut keys, &mut query.listing, folders);
             }
             Ok(())
@@ -149,7 +162,7 @@ impl StaleRead<'_> {
         rest.now = self.now;
         let mut count = 0;
         loop {
-            let (keys, next) = self.read(shard, |shard| {
+            let (keys, next) = self.read(shard, ReadSet::Prefix(&rest.prefix), |shard| {
                 if !shard.has_leftovers()
                     && let QueryReply::Count(keys) = shard.query(&Query::Count(rest.clone()))
                 {
@@ -165,7 +178,40 @@ impl StaleRead<'_> {
         }
     }
 
+    /// Reads a replica, unless it has only a part of the `reads`. The leader may have all of them by now.
     fn read<T>(
+        &mut self,
+        shard: ShardId,
+        reads: ReadSet<'_>,
+        mut read: impl FnMut(&Shard) -> T,
+    ) -> Result<T, Unanswered> {
+        let (result, claims) =
+            self.read_replica(shard, |it| (read(it), it.held_claims().to_vec()))?;
+        for claim in claims.iter().filter(|claim| reads.overlaps(claim)) {
+            if self.is_loading(claim)? {
+                let has_leader = self.cluster.is_some_and(|it| it.has_leader(shard));
+                return Err(if has_leader {
+                    Unanswered::AskLeader
+                } else {
+                    Unanswered::Failed(Error::Loading)
+                });
+            }
+        }
+        Ok(result)
+    }
+
+    fn is_loading(&mut self, claim: &Claim) -> Result<bool, Unanswered> {
+        if claim.purpose != ClaimPurpose::Mirror {
+            return Ok(true);
+        }
+        let (key, now, age) = (mirror_key(), self.now, self.age);
+        let state = self.read_replica(self.layout.route(&key), |it| it.stale_row(&key, now))?;
+        // The state is no part of the result.
+        self.age = age;
+        Ok(state.is_some_and(|row| mirror_is_loading(&row.found.value, claim.id)))
+    }
+
+    fn read_replica<T>(
         &mut self,
         shard: ShardId,
         mut read: impl FnMut(&Shard) -> T,

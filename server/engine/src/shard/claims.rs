@@ -100,6 +100,11 @@ fn claimed_by(claim: &Claim) -> ClaimRefusal {
 }
 
 impl Shard {
+    /// The claims, without a pending change.
+    pub fn held_claims(&self) -> &[Claim] {
+        &self.claims.held
+    }
+
     /// The failure of a part that the claims exclude. Its keys and ranges must be free of locks.
     pub(super) fn claim_failure(
         &self,

@@ -60,6 +60,17 @@ const OUTCOME_STATUSES: [&str; 8] = ["200", "204", "403", "404", "409", "412", "
 /// The operations that can be stale reads.
 const STALE_READS: [&str; 4] = ["get", "get_many", "list", "count"];
 
+/// The operations that a loading prefix refuses.
+const GATED_READS: [&str; 7] = [
+    "get",
+    "get_many",
+    "list",
+    "count",
+    "commit",
+    "open_snapshot",
+    "watch",
+];
+
 type Link = (
     &'static str,
     &'static str,
@@ -161,6 +172,7 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     if STALE_READS.contains(&id.as_str()) {
         parameters.extend(stale_parameters());
     }
+    parameters.extend(GATED_READS.contains(&id.as_str()).then(partial_parameter));
     parameters.push(request_id_parameter());
     operation["parameters"] = parameters.into();
     if let Some(body) = operation.get_mut("requestBody") {
@@ -358,6 +370,15 @@ fn write_id_parameter() -> Value {
         "in": "header",
         "description": "A UUID, with which the write may be repeated for ten minutes and takes effect once",
         "schema": { "type": "string", "pattern": UUID },
+    })
+}
+
+fn partial_parameter() -> Value {
+    json!({
+        "name": "Trandb-Partial",
+        "in": "header",
+        "description": "With `true`, also reads the keys that a restore or a mirror has written only in part",
+        "schema": { "type": "string" },
     })
 }
 

@@ -88,7 +88,7 @@ pub(super) async fn repair(
     origin: &mut Reading,
     notes: &mut Notes,
 ) -> Result<(), Failure> {
-    let client = &context.client;
+    let client = &context.client.accepting_partial();
     let database = patiently(|| client.cluster_overview()).await?.database;
     // Another id is no error, because a restored database has a new one.
     if let Some(moment) = origin.place()

@@ -15,6 +15,7 @@ mod elections;
 mod failed_replicas;
 mod full_logs;
 mod load;
+mod loading;
 mod lost_splits;
 mod lost_work;
 mod meetings;

@@ -14,7 +14,7 @@ use http::{Request, Response, StatusCode, request};
 use http_body::Body as _;
 use tokio::{io::AsyncWrite, time::Instant};
 use trandb_common::{Key, Mutation, TransactionId, Version, wire::receipt::Receipt};
-use trandb_database::{Error, Shards as _, ValueWithTtl};
+use trandb_database::{Error, ReadSet, Shards as _, ValueWithTtl};
 use trandb_engine::{Condition, Reply};
 use trandb_security::{Share, TokenCache, Unfinished};
 use trandb_telemetry::metrics::RequestLabels;
@@ -100,6 +100,10 @@ impl PendingResponse {
         let owned = app.clone();
         Self::new(app, RequestLabels::GET_KEY, segment, async move {
             let is_small = |bytes| bytes <= VALUE_BYTES_MAX && owned.in_flight().has_room(bytes);
+            let reads = ReadSet::Keys(std::slice::from_ref(&key));
+            if let Err(error) = owned.database().check_loaded(Some(reads)).await {
+                return Completion::error(error);
+            }
             match owned.database().get_with_ttl(&key).await {
                 Ok(Some(found)) if is_small(found.0.value.len()) => Completion::Value(found),
                 Ok(found) => Completion::Regular(Box::new(owned.read_response(&key, found))),

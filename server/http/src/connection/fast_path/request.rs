@@ -386,9 +386,12 @@ impl SimpleRequest<'_> {
         let mut permit = app.in_flight().empty_permit();
         permit.grow_upload(self.body.len() as u64).ok()?;
         if let Action::Commit(format) = self.action {
-            let id = self.id;
-            let handler =
-                app.begin_commit(CommitHead { format, id }, self.body, permit, &principal)?;
+            let head = CommitHead {
+                format,
+                id: self.id,
+                accepts_partial: false,
+            };
+            let handler = app.begin_commit(head, self.body, permit, &principal)?;
             return Some(Handled::Pending(PendingResponse::commit(app, handler)));
         }
         let (key, _) = self
@@ -448,6 +451,7 @@ impl SimpleRequest<'_> {
         output: &mut Vec<u8>,
     ) -> Option<Handled> {
         match self.action {
+            Action::Get if !app.database().is_known_loaded() => return None,
             Action::Get => {
                 let shard = app.database().shard_of(&key);
                 let (found, ttl) = app.database().try_get(shard, &key)??;
