@@ -30,14 +30,6 @@ impl Endpoint {
         self.url(path_and_query).parse().ok()
     }
 
-    /// Returns `HOST:PORT`, with the scheme's port if the URL has none.
-    pub(crate) fn host_and_port(&self) -> String {
-        let uri: Uri = self.text.parse().expect("an endpoint is a URL");
-        let port = uri.port_u16();
-        let port = port.unwrap_or(if self.is_https() { 443 } else { 80 });
-        format!("{}:{port}", uri.host().unwrap_or_default())
-    }
-
     pub(crate) fn url(&self, path_and_query: &Uri) -> String {
         format!("{}{path_and_query}", self.text.trim_end_matches('/'))
     }

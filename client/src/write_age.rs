@@ -12,7 +12,7 @@ use std::{
 use tokio::time::Instant;
 use trandb_common::{TransactionId, limits::OUTCOME_KEPT};
 
-use crate::{Endpoint, clock::Moment, mutex::Mutex};
+use crate::{clock::Moment, mutex::Mutex};
 
 /// The age at which a call stops its retries. That leaves each copy five minutes to arrive.
 const RETRY_AGE_MAX: Duration = Duration::from_secs(280);
@@ -26,17 +26,9 @@ const UNSETTLED_MAX: usize = 1024;
 /// The age of a write, and its limit. As an extension of a request it ends the attempts at that limit.
 #[derive(Debug, Clone)]
 pub(crate) struct WriteAge {
-    /// Clones share it.
-    open: Arc<OpenAttempts>,
+    /// The start of the first attempt with an unknown outcome. Clones share it.
+    first_sent: Arc<OnceLock<Moment>>,
     limit: Duration,
-}
-
-/// The facts about the attempts of a write that have left its outcome unknown.
-#[derive(Debug, Default)]
-struct OpenAttempts {
-    /// The start of the first one.
-    first_sent: OnceLock<Moment>,
-    unanswered_at: OnceLock<Arc<Endpoint>>,
 }
 
 impl WriteAge {
@@ -49,22 +41,18 @@ impl WriteAge {
     }
 
     pub(crate) fn record_open_attempt(&self, start: Moment) {
-        self.open.first_sent.get_or_init(|| start);
-    }
-
-    /// The endpoint that may have the write in a [database](crate::database) with an unknown id.
-    pub(crate) fn unanswered_at(&self) -> &OnceLock<Arc<Endpoint>> {
-        &self.open.unanswered_at
+        self.first_sent.get_or_init(|| start);
     }
 
     pub(crate) fn is_within_limit(&self) -> bool {
-        (self.open.first_sent.get()).is_none_or(|first| first.age() < self.limit)
+        self.first_sent
+            .get()
+            .is_none_or(|first| first.age() < self.limit)
     }
 
     /// Returns the end of an attempt that begins at `start`.
     pub(crate) fn deadline(&self, start: Moment) -> Instant {
-        let first = self.open.first_sent.get();
-        first.unwrap_or(&start).after(self.limit)
+        self.first_sent.get().unwrap_or(&start).after(self.limit)
     }
 }
 
@@ -87,7 +75,7 @@ impl UnsettledWrites {
         match self.0.lock().iter().find(|(other, _)| *other == id) {
             Some((_, age)) => age.for_settling(),
             None => WriteAge {
-                open: Arc::default(),
+                first_sent: Arc::default(),
                 limit: RETRY_AGE_MAX,
             },
         }

@@ -210,6 +210,7 @@ impl<'a> Target<'a> {
         mut writes: Vec<Mutation>,
         state: MirrorState,
     ) -> Result<(), Error> {
+        self.announce_incomplete_source(&state).await?;
         writes.retain(|write| !is_bookkeeping(write.key()));
         let operations = TransactionOps {
             writes,
@@ -219,6 +220,23 @@ impl<'a> Target<'a> {
         self.transact(operations, ClaimAction::Use, value).await?;
         self.state = Some(state);
         Ok(())
+    }
+
+    /// Makes all nodes refuse the reads of the prefix, if the `next` state is the first whose source lacks keys.
+    async fn announce_incomplete_source(&mut self, next: &MirrorState) -> Result<(), Error> {
+        let lacks_keys = |it: &MirrorState| it.is_source_incomplete || it.is_source_being_restored;
+        let begins = |old: &&MirrorState| old.is_consistent() && lacks_keys(next);
+        let Some(old) = self.state.as_ref().filter(begins) else {
+            return Ok(());
+        };
+        let marked = MirrorState {
+            is_source_incomplete: next.is_source_incomplete,
+            is_source_being_restored: next.is_source_being_restored,
+            ..old.clone()
+        };
+        // `Take` alone would bring back a claim that has ended.
+        self.send(ClaimAction::Use, Some(to_json(&marked))).await?;
+        self.take_claim(marked).await
     }
 
     /// Changes the claim together with the `value` of [`STATE_KEY`].
