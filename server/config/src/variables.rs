@@ -22,7 +22,7 @@ const OF_CLIENTS: [&str; 10] = [
 ];
 
 /// A name with one of these parts asks for protection.
-const PROTECTION_PARTS: [&str; 10] = [
+const PROTECTION_PARTS: [&str; 11] = [
     "TOKEN",
     "SECRET",
     "PASS",
@@ -32,6 +32,7 @@ const PROTECTION_PARTS: [&str; 10] = [
     "SSL",
     "CERT",
     "API_KEY",
+    "ADMIN_KEY",
     "CLIENT_KEY",
 ];
 
@@ -100,8 +101,11 @@ fn is_ours(name: &str) -> bool {
     let of_a_service = ["_SERVICE_", "_PORT_", "_ENV_"];
     let is_injected =
         of_a_service.iter().any(|part| name.contains(part)) || name.ends_with("_PORT");
-    let prefix = name.split_once('_').map(|(prefix, _)| prefix);
-    !is_injected && prefix.is_some_and(|prefix| damerau_levenshtein(prefix, "TRANDB") <= 1)
+    let starts = (6..=8).filter_map(|length| name.get(..length));
+    !is_injected
+        && starts
+            .map(|it| damerau_levenshtein(it, "TRANDB_"))
+            .any(|typos| typos <= 1)
 }
 
 /// Returns the port that a variable of this name would protect, if any.

@@ -89,7 +89,7 @@ pub fn forbid_lone_founding(
         has_peers || stored.is_some_and(StoredNode::has_cluster),
         "--bootstrap-expect 1 founds a cluster only from the data directory of a single server, and this node has no \
          data. If it belongs to a cluster, name the other nodes in --peers. For a new cluster, first run a single \
-         server, and then give its directory to this node with --data-dir"
+         server, and then give its directory to this node, as in --data-dir trandb-data"
     );
     Ok(())
 }
@@ -127,7 +127,8 @@ pub fn exit_error(
     Some(match reason {
         ExitReason::Removed | ExitReason::Rejoin => return None,
         ExitReason::Superseded(_) => anyhow!(
-            "a new node has replaced this one: was another server started with --name {name}?"
+            "a new node has replaced this one: was another server started with --name {name}? If that one is gone, \
+             {start_empty}"
         ),
         ExitReason::Copy => anyhow!(
             "{name} still runs at its earlier address, so this data directory is a copy, and must not vote \
