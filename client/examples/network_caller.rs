@@ -29,6 +29,9 @@ fn connect() -> Result<Client, Box<dyn Error>> {
     for endpoint in env::var("TRANDB_ENDPOINT")?.split(',') {
         builder = builder.endpoint(endpoint);
     }
+    if let Ok(id) = env::var("TRANDB_DATABASE") {
+        builder = builder.database(id);
+    }
     if let Ok(file) = env::var("TRANDB_TOKEN_FILE") {
         builder = builder.token_file(file);
     }

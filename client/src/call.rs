@@ -3,10 +3,7 @@
 //! The client *leaves* a node that fails an attempt by its own fault, or that is silent for a second. A repeatable call
 //! then goes on at the next endpoint. A silent attempt is not ended by that *hedge*, and the first answer counts.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -19,7 +16,7 @@ use crate::{
     attempt::Attempt,
     balancer::Balancer,
     clock::Moment,
-    database::{Condition, Database, wrong_database},
+    database::{Condition, wrong_database},
     effect::Effect,
     error::{Kind, is_endpoint_failure},
     failures::Failures,
@@ -49,8 +46,7 @@ pub(crate) struct AttemptLimit(pub(crate) Duration);
 /// The rules of a call, and the record of its attempts.
 pub(crate) struct Call<'a> {
     sender: &'a Arc<Sender>,
-    database: &'a Database,
-    accepts_partial: bool,
+    client: &'a Client,
     request: &'a Request<Bytes>,
     effect: Effect,
     deadline: Instant,
@@ -74,8 +70,6 @@ pub(crate) struct Call<'a> {
     open: Option<Kind>,
     /// The latest other failure, except for the refusals of another database.
     earlier: Option<Kind>,
-    /// Like [`WriteAge::unanswered_at`], for a write without an id.
-    unanswered_at: OnceLock<Arc<Endpoint>>,
 }
 
 /// The result of an attempt.
@@ -86,8 +80,7 @@ impl<'a> Call<'a> {
         let sender = &client.sender;
         Self {
             sender,
-            database: &client.database,
-            accepts_partial: client.accepts_partial,
+            client,
             request,
             effect,
             deadline: Instant::now() + sender.timeout,
@@ -104,7 +97,6 @@ impl<'a> Call<'a> {
             failures: Failures::default(),
             open: None,
             earlier: None,
-            unanswered_at: OnceLock::new(),
         }
     }
 
@@ -132,17 +124,18 @@ impl<'a> Call<'a> {
         read: impl Fn(&http::Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let (sender, request, read) = (self.sender, self.request, &read);
-        let (database, effect, age) = (self.database, self.effect, self.age());
+        let (database, effect) = (&self.client.database, self.effect);
+        if effect == Effect::IdempotentWrite
+            && !self.is_sent_once
+            && let Some(read) = self.client.read_database(self.deadline)
+        {
+            read.await?;
+        }
         self.run(|attempt| async move {
             let mut response = sender.attempt(&attempt, request.clone()).await?;
             // A concurrent call may have learned another database since this attempt began.
-            if !database.learn(response.headers()) {
-                if effect == Effect::Read {
-                    return Err(wrong_database().into());
-                } else if let Some(age) = age {
-                    age.unanswered_at()
-                        .get_or_init(|| Arc::clone(&attempt.endpoint));
-                }
+            if !database.learn(response.headers()) && effect == Effect::Read {
+                return Err(wrong_database().into());
             }
             // Without a body, only the status tells this refusal.
             if request.method() == Method::HEAD
@@ -186,7 +179,7 @@ impl<'a> Call<'a> {
                     continue 'attempts;
                 }
             };
-            let is_open = self.record_open(&attempt, &failure.kind);
+            let is_open = self.record_age(&attempt, &failure.kind);
             let delay = self.delay_after(&attempt, &mut failure);
             let pause = async { sleep(delay?).map(Some).await };
             let answered = tokio::select! {
@@ -236,9 +229,8 @@ impl<'a> Call<'a> {
             attempt.standstill = attempt.standstill.min(*limit);
         }
         attempt.follows_open = self.open.is_some();
-        attempt.accepts_partial = self.accepts_partial;
-        let unanswered_at = self.unanswered_at().get().map(Arc::as_ref);
-        attempt.database = self.database.condition(&attempt.endpoint, unanswered_at);
+        attempt.accepts_partial = self.client.accepts_partial;
+        attempt.database = self.client.database.condition();
         attempt
     }
 
@@ -248,10 +240,6 @@ impl<'a> Call<'a> {
 
     fn age(&self) -> Option<&'a WriteAge> {
         self.request.extensions().get()
-    }
-
-    fn unanswered_at(&self) -> &OnceLock<Arc<Endpoint>> {
-        (self.age()).map_or(&self.unanswered_at, WriteAge::unanswered_at)
     }
 
     /// Returns the latest end of an attempt that begins at `start`.
@@ -275,7 +263,7 @@ impl<'a> Call<'a> {
             self.may_hedge = false;
             self.tried.push(Arc::clone(&silent.endpoint));
             let failure = silent.timed_out(silent.start.age());
-            if self.record_open(silent, &failure) {
+            if self.record_age(silent, &failure) {
                 self.open = Some(failure);
             } else {
                 self.earlier = Some(failure);
@@ -284,19 +272,13 @@ impl<'a> Call<'a> {
         hedges
     }
 
-    /// Records the time and the place of an attempt whose `failure` leaves the outcome unknown. Returns whether it does.
-    fn record_open(&self, attempt: &Attempt, failure: &Kind) -> bool {
-        if failure.outcome(self.effect) != Outcome::Unknown {
-            return false;
-        }
-        if let Some(age) = self.age() {
+    /// Starts the age of the write if `failure` leaves its outcome unknown. Returns whether it does.
+    fn record_age(&self, attempt: &Attempt, failure: &Kind) -> bool {
+        let is_open = failure.outcome(self.effect) == Outcome::Unknown;
+        if let Some(age) = self.age().filter(|_| is_open) {
             age.record_open_attempt(attempt.start);
         }
-        let has_told_id = matches!(failure, Kind::Problem(..)) && self.database.id().is_some();
-        if attempt.database == Condition::Ask && !has_told_id {
-            (self.unanswered_at()).get_or_init(|| Arc::clone(&attempt.endpoint));
-        }
-        true
+        is_open
     }
 
     /// Draws the consequences of a failure. Returns the delay before the next attempt, if there is to be one.

@@ -1,15 +1,22 @@
 //! A client stays with one database, by the header `Trandb-Database`.
 //!
 //! Requests ask for the database's id until a response has told it. Later requests name that id, and a server of another
-//! database refuses them. A write that has asked, and has got no response, may be in a database whose id is unknown.
-//! Its further copies therefore name the endpoint of that attempt, and only a node of the same cluster accepts them.
+//! database refuses them. A write that may be sent twice must name the id, or its copies could reach two databases. So a
+//! client that knows no id reads it first.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
 
-use http::{HeaderMap, HeaderName, HeaderValue};
-use trandb_common::{ErrorCode, Problem};
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use tokio::time::Instant;
+use trandb_common::{ErrorCode, Problem, wire::Limits};
 
-use crate::{Client, Endpoint, Error, error::Kind};
+use crate::{
+    Client, Error, call::Call, effect::Effect, error::Kind, request::read_request, response,
+};
 
 const HEADER: HeaderName = HeaderName::from_static("trandb-database");
 
@@ -26,7 +33,15 @@ const ID_DIGITS: usize = 16;
 pub(crate) enum Database {
     Any,
     Fixed(HeaderValue),
-    Learned(Arc<OnceLock<HeaderValue>>),
+    Learned(Arc<Learned>),
+}
+
+/// The knowledge of a client that was given no id.
+#[derive(Debug, Default)]
+pub(crate) struct Learned {
+    id: OnceLock<HeaderValue>,
+    /// Whether a request for the id has succeeded. A proxy may have removed the id from its response.
+    has_asked: AtomicBool,
 }
 
 impl Database {
@@ -41,28 +56,16 @@ impl Database {
         }
     }
 
-    pub(crate) fn id(&self) -> Option<&HeaderValue> {
+    /// Returns the condition of the next attempt.
+    pub(crate) fn condition(&self) -> Condition {
         match self {
-            Self::Any => None,
-            Self::Fixed(id) => Some(id),
-            Self::Learned(id) => id.get(),
-        }
-    }
-
-    /// Returns the condition of an attempt at `endpoint`. `unanswered_at` may have an earlier copy of the write.
-    pub(crate) fn condition(
-        &self,
-        endpoint: &Endpoint,
-        unanswered_at: Option<&Endpoint>,
-    ) -> Condition {
-        match (self, unanswered_at.filter(|it| *it != endpoint), self.id()) {
-            (Self::Any, ..) => Condition::None,
-            (_, Some(other), _) => {
-                let value = HeaderValue::try_from(format!("at {}", other.host_and_port()));
-                Condition::Named(value.expect("the host of a URL is visible ASCII"))
-            }
-            (_, None, Some(id)) => Condition::Named(id.clone()),
-            (_, None, None) => Condition::Ask,
+            Self::Any => Condition::None,
+            Self::Fixed(id) => Condition::Named(id.clone()),
+            Self::Learned(known) => known
+                .id
+                .get()
+                .cloned()
+                .map_or(Condition::Ask, Condition::Named),
         }
     }
 
@@ -74,7 +77,7 @@ impl Database {
         };
         // A copy, since the value shares the connection's buffer.
         let copy = || HeaderValue::from_bytes(id.as_bytes()).expect("the bytes of a header");
-        known.get_or_init(copy) == id
+        known.id.get_or_init(copy) == id
     }
 }
 
@@ -84,7 +87,7 @@ pub(crate) enum Condition {
     None,
     /// Any database may answer, and tells its id.
     Ask,
-    /// An id, or `at HOST:PORT`.
+    /// Only the database with this id may answer.
     Named(HeaderValue),
 }
 
@@ -112,6 +115,26 @@ pub(crate) fn wrong_database() -> Kind {
 }
 
 impl Client {
+    /// Returns the read by which the client learns the id before `deadline`, or `None` if it needs no such read.
+    pub(crate) fn read_database(
+        &self,
+        deadline: Instant,
+    ) -> Option<BoxFuture<'_, Result<(), Error>>> {
+        let Database::Learned(known) = &self.database else {
+            return None;
+        };
+        if known.id.get().is_some() || known.has_asked.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(Box::pin(async move {
+            let request = read_request(Method::GET, "/limits")?;
+            let call = Call::new(self, Effect::Read, &request).until(deadline);
+            call.send(response::parse_json::<Limits>).await?;
+            known.has_asked.store(true, Ordering::Relaxed);
+            Ok(())
+        }))
+    }
+
     /// Makes this clone accept any database, unless the [builder](crate::ClientBuilder::database) has named one.
     /// It serves programs that notice a replaced database themselves.
     #[doc(hidden)]

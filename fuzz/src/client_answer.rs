@@ -77,6 +77,7 @@ pub fn client_answer(data: &[u8]) {
     super::run(async {
         let script = Script::new(&input.responses);
         let mut builder = Client::builder()
+            .database("any")
             .transport(script.clone())
             .timeout(TIMEOUT)
             .jitter_seed(1)

@@ -112,7 +112,7 @@ async fn admin_token_follows_its_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_for_another_database_changes_nothing() {
     let (cluster, single) = (ProcessCluster::start(2).await, ServerProcess::start(&[]));
-    let (node, other_node) = (cluster.address(0), cluster.address(1));
+    let node = cluster.address(0);
     let ask = Request::get("/keys/n").header(DATABASE, "?");
     let (of_cluster, of_single) = (send_request(node, &ask).await, send(&single, ask).await);
     let id = |response: &Response| response.header(DATABASE).expect("the id").to_owned();
@@ -122,9 +122,6 @@ async fn request_for_another_database_changes_nothing() {
     for (value, statuses) in [
         (of_cluster.clone(), [200, 421]),
         (of_single.clone(), [421, 200]),
-        (format!("at {other_node}"), [200, 421]),
-        (format!("at localhost:{}", other_node.port()), [200, 421]),
-        (format!("at {}", single.address()), [421, 421]),
         ("?".to_owned(), [200, 200]),
         ("any".to_owned(), [400, 400]),
     ] {

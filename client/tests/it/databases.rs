@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use trandb_client::{Client, ClientBuilder, Outcome, RetryPolicy};
-use trandb_common::{ErrorCode, Problem};
+use trandb_common::{ErrorCode, Problem, wire::Limits};
 
 use crate::scripted::{
     Script, Step, closing, found, problem, problem_response, ready, respond, response, written,
@@ -15,8 +15,16 @@ const TELLS_ID: &str = "trandb-database: 00000000000000aa";
 const TELLS_OTHER_ID: &str = "trandb-database: 00000000000000bb";
 const ETAG: &str = "etag: \"e1-2\"";
 
+/// Unlike the script's own clients, this one does not accept any database.
 fn two(script: &Script, settings: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Client {
-    script.configure(|builder| settings(builder.endpoint("http://a").endpoint("http://b")))
+    let builder = Client::builder().transport(script.clone()).jitter_seed(1);
+    let builder = builder.endpoint("http://a").endpoint("http://b");
+    settings(builder).build().expect("a client")
+}
+
+fn limits(headers: &[&str]) -> Step {
+    let limits = serde_json::to_string(&Limits::new(1, 1, 1)).expect("JSON");
+    respond(200, headers, &limits)
 }
 
 fn fixed(script: &Script) -> Client {
@@ -49,7 +57,7 @@ fn headers(script: &Script) -> Vec<String> {
 async fn first_id_is_kept_by_all_clones() {
     let missing = problem_with_id(ErrorCode::KeyNotFound);
     let script = Script::new([found(), missing, written(), closing(ready("1"))]);
-    let client = script.client();
+    let client = two(&script, |builder| builder);
     client.get("k").await.expect("a server without the header");
     client.clone().get("k").await.expect("no value");
     client.put("k", "v").await.expect("written");
@@ -106,36 +114,39 @@ async fn call_waits_for_its_database_beside_another_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hedge_of_a_first_write_names_the_silent_endpoint() {
-    let late = response(200, &[ETAG, TELLS_ID], "");
+async fn first_write_goes_only_to_the_database_that_has_told_its_id() {
+    let late = response(200, &[ETAG], "");
     let late = Step::DelayedResponse(Duration::from_secs(2), late);
-    let script = Script::new([late, refused(), Step::NoResponse, found()]);
+    let script = Script::new([
+        Step::NoResponse,
+        limits(&[TELLS_ID]),
+        late,
+        refused(),
+        Step::NoResponse,
+    ]);
     let client = two(&script, |builder| builder);
-    client.put("k", "v").idempotent().await.expect("at a");
-    client.get("k").await.expect("at a");
-    assert_eq!(script.order(), "abaa");
-    assert_eq!(headers(&script), ["?", "at a:80", "?", ID]);
+    client.put("k", "v").idempotent().await.expect("at b");
+    assert_eq!(script.order()[..4], *"abba");
+    assert_eq!(headers(&script)[..4], ["?", "?", ID, ID]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn abort_of_a_first_write_names_its_endpoint() {
-    let script = Script::new([Step::MaybeSent, refused(), Step::NotSent, refused()]);
+async fn first_write_is_not_sent_without_an_answer() {
+    let script = Script::new([Step::MaybeSent, Step::MaybeSent]);
     let client = two(&script, |builder| builder.retries(RetryPolicy::none()));
     let error = client.put("k", "v").idempotent().await.expect_err("cut");
-    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
-    assert_eq!(script.order(), "abab");
-    assert_eq!(headers(&script), ["?", "at a:80", "?", "at a:80"]);
+    assert_eq!(error.outcome(), Outcome::NotCommitted, "{error}");
+    assert!(script.sent().iter().all(|it| it.request.uri() == "/limits"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn write_whose_database_is_known_names_the_id() {
-    let unknown = problem_with_id(ErrorCode::OutcomeUnknown);
-    for (first, second) in [(Step::NotSent, "?"), (unknown, ID)] {
-        let script = Script::new([first, written()]);
-        let client = two(&script, |builder| builder);
-        client.put("k", "v").idempotent().await.expect("at b");
-        assert_eq!(headers(&script), ["?", second]);
+async fn client_asks_once_even_if_the_id_is_missing() {
+    let script = Script::new([limits(&[]), written(), written()]);
+    let client = two(&script, |builder| builder);
+    for _ in 0..2 {
+        client.put("k", "v").idempotent().await.expect("written");
     }
+    assert_eq!(headers(&script), ["?"; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +154,7 @@ async fn concurrent_first_read_returns_nothing_of_another_database() {
     let late = response(200, &[ETAG, TELLS_OTHER_ID], "other");
     let late = Step::DelayedResponse(Duration::from_millis(10), late);
     let script = Script::new([late, respond(200, &[ETAG, TELLS_ID], "own")]);
-    let client = script.client();
+    let client = two(&script, |builder| builder);
     let (first, second) = tokio::join!(biased; client.get("k"), client.get("k"));
     assert!(first.expect_err("another database").is_wrong_database());
     second.expect("the first answer");

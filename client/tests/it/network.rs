@@ -135,6 +135,7 @@ async fn random_keys_arrive_unchanged() {
 #[tokio::test]
 async fn refused_connection_means_not_committed() {
     let client = Client::builder()
+        .database("any")
         .endpoint(DEAD_ENDPOINT)
         .retries(
             RetryPolicy::default()
@@ -165,6 +166,7 @@ async fn refused_connection_means_not_committed() {
 async fn writes_skip_a_dead_endpoint() {
     let server = TcpServer::start([Action::Respond(WRITTEN.into())]).await;
     let client = Client::builder()
+        .database("any")
         .endpoint(DEAD_ENDPOINT)
         .endpoint(format!("http://{}", server.address))
         .build()
@@ -191,6 +193,7 @@ async fn connecting_times_out() {
         assert!(waiting.len() < 100, "the backlog is never full");
     }
     let client = Client::builder()
+        .database("any")
         .endpoint(format!("http://{address}"))
         .connect_timeout(Duration::from_millis(100))
         .retries(RetryPolicy::none())
@@ -456,6 +459,7 @@ async fn https_starts_with_tls_handshake() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let address = listener.local_addr().expect("address");
     let client = Client::builder()
+        .database("any")
         .endpoint(format!("https://{address}"))
         .retries(RetryPolicy::none())
         .build()

@@ -26,7 +26,9 @@ async fn gateway(to_probe: ResponseTemplate, to_others: ResponseTemplate) -> (Mo
     server
         .register(Mock::given(any()).respond_with(to_others))
         .await;
-    let client = Client::builder().endpoint(format!("{}/db/", server.uri()));
+    let client = Client::builder()
+        .database("any")
+        .endpoint(format!("{}/db/", server.uri()));
     (
         server,
         client.retries(RetryPolicy::none()).build().expect("legal"),

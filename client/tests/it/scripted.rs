@@ -72,7 +72,9 @@ impl Script {
         &self,
         settings: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Client {
-        settings(Client::builder().transport(self.clone()).jitter_seed(1))
+        // Otherwise a read of the database's id would precede the first write.
+        let builder = Client::builder().database("any");
+        settings(builder.transport(self.clone()).jitter_seed(1))
             .build()
             .expect("client")
     }

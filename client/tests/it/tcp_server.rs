@@ -80,7 +80,9 @@ impl TcpServer {
         &self,
         settings: impl FnOnce(ClientBuilder) -> ClientBuilder,
     ) -> Client {
-        let builder = Client::builder().endpoint(format!("http://{}", self.address));
+        let builder = Client::builder()
+            .database("any")
+            .endpoint(format!("http://{}", self.address));
         settings(builder).build().expect("client")
     }
 

@@ -18,6 +18,7 @@ use crate::scripted::{response, version};
 
 fn client<T: trandb_client::Transport>(transport: T) -> Client {
     Client::builder()
+        .database("any")
         .transport(transport)
         .endpoint("http://db.example:8080")
         .retries(RetryPolicy::none())

@@ -208,6 +208,7 @@ async fn read_only_transaction_checks_its_reads() {
 #[tokio::test]
 async fn transaction_reads_its_own_writes() {
     let client = Client::builder()
+        .database("any")
         .transport(memory::Memory::default())
         .build();
     let client = client.expect("a client");
@@ -233,6 +234,7 @@ async fn transaction_reads_its_own_writes() {
 #[tokio::test]
 async fn rollback_discards_writes() {
     let client = Client::builder()
+        .database("any")
         .transport(memory::Memory::default())
         .build();
     let client = client.expect("a client");

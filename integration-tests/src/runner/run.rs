@@ -298,6 +298,8 @@ fn build_client<D: Backend>(
         builder = builder.ignore_leaders();
     }
     builder
+        // The recorder takes each request for an attempt of the current operation.
+        .database("any")
         .transport(transport)
         .timeout(Duration::from_millis(timeout_ms))
         .try_timeout(Duration::from_millis(timeout_ms.div_ceil(2)))

@@ -29,33 +29,40 @@ async fn refusals_of(server: SocketAddr) -> usize {
 
 #[tokio::test]
 async fn addition_at_a_paused_server_reaches_no_other_database() {
-    for has_read in [false, true] {
-        let (own, other) = (ServerProcess::start(&[]), LoopbackServer::start(&[]).await);
+    let (own, other) = (ServerProcess::start(&[]), LoopbackServer::start(&[]).await);
+    let client = || {
         let client = client_of(&[own.address(), other.address]);
-        let client = client.timeout(Duration::from_mins(1));
-        let client = client.build().expect("legal");
-        if has_read {
-            client.get("sum").await.expect("a response");
-        }
-        own.signal(Signal::SIGSTOP);
-        let probe = Request::get("/livez");
-        eventually("the server is paused", async || {
-            let response = send_request(own.address(), &probe);
-            timeout(Duration::from_millis(200), response).await.is_err()
+        client
+            .timeout(Duration::from_mins(1))
+            .build()
+            .expect("legal")
+    };
+    let (old, new) = (client(), client());
+    old.get("old").await.expect("a response");
+    own.signal(Signal::SIGSTOP);
+    let probe = Request::get("/livez");
+    eventually("the server is paused", async || {
+        let response = send_request(own.address(), &probe);
+        timeout(Duration::from_millis(200), response).await.is_err()
+    })
+    .await;
+    assert_eq!(new.add("new", 20).await.expect("added"), 20);
+    let resume = async {
+        eventually("a refused hedge", async || {
+            refusals_of(other.address).await > 0
         })
         .await;
-        let resume = async {
-            eventually("a refused hedge", async || {
-                refusals_of(other.address).await > 0
-            })
-            .await;
-            own.signal(Signal::SIGCONT);
-        };
-        let add = async { client.add("sum", 20).await };
-        assert_eq!(tokio::join!(add, resume).0.expect("added"), 20);
-        let read = Request::get("/keys/sum");
-        send_request(own.address(), &read).await.assert_status(200);
-        other.send_request(&read).await.assert_status(404);
+        own.signal(Signal::SIGCONT);
+    };
+    let add = async { old.add("old", 20).await };
+    assert_eq!(tokio::join!(add, resume).0.expect("added"), 20);
+    for (key, statuses) in [("old", [200, 404]), ("new", [404, 200])] {
+        let read = Request::get(format!("/keys/{key}"));
+        let at_own = send_request(own.address(), &read).await;
+        assert_eq!(
+            [at_own.status, other.send_request(&read).await.status],
+            statuses
+        );
     }
 }
 

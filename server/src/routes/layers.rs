@@ -145,7 +145,7 @@ impl<S: Shards> App<S> {
         audience: Audience,
         principal: Principal,
     ) -> HandlerFuture {
-        let database_id = match database_id::check(&self.inner.database, &head.headers, audience) {
+        let database_id = match database_id::check(&self.inner.database, &head, audience) {
             Ok(id) => id,
             Err(rejection) => return rejected(rejection),
         };

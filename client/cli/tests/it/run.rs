@@ -43,12 +43,14 @@ pub(crate) fn json_of(stdout: &str) -> serde_json::Value {
     serde_json::from_str(stdout).expect("JSON")
 }
 
-/// `trandb ARGUMENTS`, without `TRANDB_` variables.
+/// `trandb ARGUMENTS`, for any database.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_trandb"));
     command
         .args(arguments)
         .env_remove("TRANDB_ENDPOINT")
+        // A mock expects no read of the database's id.
+        .env("TRANDB_DATABASE", "any")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
