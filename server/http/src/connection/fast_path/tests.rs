@@ -2,9 +2,10 @@
 
 use std::{num::NonZeroU16, sync::Arc};
 
+use futures_util::FutureExt as _;
 use http::{Response, request};
 use trandb_common::{Key, Mutation, TransactionId};
-use trandb_database::{Database, ValueWithTtl, transactions::TransactionContext};
+use trandb_database::{Database, ReadSet, ValueWithTtl, transactions::TransactionContext};
 use trandb_engine::Reply;
 use trandb_local::{LocalShards, MemoryBudget};
 use trandb_security::{AccessControl, Principal};
@@ -36,6 +37,9 @@ impl WithoutHandlers {
             let written = database.try_write_once(id, &Mutation::Delete { key: key.clone() });
             assert!(written.is_some());
         }
+        // A server learns this in its maintenance.
+        let loaded = database.check_loaded(Some(ReadSet::Prefix("")));
+        assert_eq!(loaded.now_or_never(), Some(Ok(())));
         Self {
             database: Arc::new(database),
             in_flight: InFlightBytes::new(1 << 20),
