@@ -79,11 +79,11 @@ class Trial:
         attempt_timeout: int = ATTEMPT_SECONDS,
         retries: int = 1,
         ca: str = "root",
-        knows_database: bool = False,
+        knows_database: bool = True,
     ) -> list[Result]:
         """Makes `calls` with a new client. `ca` names the certificate to trust.
 
-        Without `knows_database`, a first write that may have arrived stays with its proxy: no cluster names that proxy.
+        Without `knows_database`, a read precedes the first write, and meets the first fault of a proxy.
         """
         variables = {
             "TRANDB_ENDPOINT": ",".join(endpoints),

@@ -39,15 +39,15 @@ class Exchange(BaseHTTPRequestHandler):
         """Reads the whole request."""
         return b'"writes"' in self.read_body() or self.command == "PUT"
 
-    def forward(self, *, speed: int | None = None, has_length: bool = True) -> tuple[bytes, bytes]:
-        """Passes the request to the server. Returns the head and the body of the response."""
+    def forward(self, *, speed: int | None = None, has_length: bool = True, upstream: str = "") -> tuple[bytes, bytes]:
+        """Passes the request to the server, or to `upstream`. Returns the head and the body of the response."""
         size = int(self.headers.get("content-length", 0))
         request = b"".join(map(self.rfile.read, _pace(size, speed))) if speed else self.read_body()
         if len(request) < size:
             raise ConnectionError("the client has given up")
-        with closing(HTTPConnection(self.server.upstream)) as upstream:
-            upstream.request(self.command, self.path, request, dict(self.headers))
-            response = upstream.getresponse()
+        with closing(HTTPConnection(upstream or self.server.upstream)) as connection:
+            connection.request(self.command, self.path, request, dict(self.headers))
+            response = connection.getresponse()
             body = response.read()
         framing = ("connection", "content-length", "transfer-encoding")
         headers = {name: value for name, value in response.getheaders() if name.lower() not in framing}

@@ -73,6 +73,24 @@ def late(exchange: proxy.Exchange) -> None:
     healthy(exchange)
 
 
+def forward_to_other_database(trial: Trial) -> proxy.Fault:
+    """The request takes effect, and gets no response."""
+
+    def forward(exchange: proxy.Exchange) -> None:
+        exchange.forward(upstream=trial.site.other_server.url.removeprefix("http://"))
+        silent(exchange)
+
+    return forward
+
+
+def late_stranger(trial: Trial) -> str:
+    return trial.proxy(forward_to_other_database(trial)).url
+
+
+def balancer_before_two_databases(trial: Trial) -> str:
+    return trial.proxy(forward_to_other_database(trial), healthy).url
+
+
 def renewing_token(trial: Trial, old: str = "expired") -> str:
     """The token file is renewed while the first request is under way."""
 
@@ -105,7 +123,7 @@ TLS = via(has_tls=True)
 FOREIGN_ERRORS = [via(proxy.foreign(status)) for status in (302, 403, 404, 500, 501, 522)]
 BRIEF = {"timeout": 1}
 ONCE: dict[str, Any] = {"retries": 0}
-KNOWN: dict[str, Any] = ONCE | {"knows_database": True}
+LEARNING: dict[str, Any] = {"knows_database": False}
 # The command waits for 40 % of this timeout.
 ONE_STANDSTILL: dict[str, Any] = {"timeout": 15}
 # The default of Python, JavaScript and the command for this timeout.
@@ -120,9 +138,9 @@ CASES = {
     "dead_address_first": Case("put", [dead_first_address], options=ONCE),
     "hung_lookup_first": Case("put", [hung_lookup, via()]),
     "foreign_errors_before_a_read": Case("get", [*FOREIGN_ERRORS, via()], options=ONCE),
-    "foreign_errors_before_a_write": Case("put", [*FOREIGN_ERRORS, via()], options=KNOWN),
+    "foreign_errors_before_a_write": Case("put", [*FOREIGN_ERRORS, via()], options=ONCE),
     "foreign_success_before_a_read": Case("get", [via(proxy.foreign(200)), via()], options=ONCE),
-    "foreign_success_before_a_write": Case("put", [via(proxy.foreign(200)), via()], options=KNOWN),
+    "foreign_success_before_a_write": Case("put", [via(proxy.foreign(200)), via()], options=ONCE),
     "final_dot": Case("get", [via(host="db.invalid.")]),
     "final_dot_in_allowed_hosts": Case("get", [via(host="dotted.invalid")]),
     "final_dot_with_tls": Case("get", [via(host="db.invalid.", has_tls=True)]),
@@ -147,13 +165,22 @@ CASES = {
     "whole_body_without_length": Case("get", [via(without_length)]),
     "whole_body_without_length_in_tls": Case("get", [via(in_order(without_length), has_tls=True)]),
     # A client stays with its database.
-    "other_database_before_a_read": Case("get", [other_database, via()], options=KNOWN),
-    "other_database_before_a_write": Case("put", [other_database, via()], options=KNOWN),
-    "other_database_alone": Case("put", [other_database], error="refused", says="database", options=KNOWN),
-    "other_database_in_an_outage": Case("put", [refusing, other_database], error="failed", options=KNOWN),
+    "other_database_before_a_read": Case("get", [other_database, via()], options=ONCE),
+    "other_database_before_a_write": Case("put", [other_database, via()], options=ONCE),
+    "other_database_alone": Case("put", [other_database], error="refused", says="database", options=ONCE),
+    "other_database_in_an_outage": Case("put", [refusing, other_database], error="failed", options=ONCE),
     "other_database_after_a_cut": Case("put", [via(proxy.response_lost), other_database], error="unknown"),
     "other_database_between_retries": Case("put", [via(proxy.response_lost, healthy), other_database]),
     "other_database_after_silence": Case("put", [via(late), other_database], options=PATIENT),
+    # A client learns its database before it first writes.
+    "first_write_after_silence": Case("put", [via(silent), via()], options=PATIENT | LEARNING),
+    "first_write_after_foreign_errors": Case("put", [*FOREIGN_ERRORS, via()], options=ONCE | LEARNING),
+    "first_write_after_a_cut": Case(
+        "put", [via(healthy, proxy.response_lost), other_database], error="unknown", options=LEARNING
+    ),
+    "first_write_without_a_response": Case("put", [via(proxy.response_lost)], error="failed", options=LEARNING),
+    "first_write_beside_a_late_stranger": Case("put", [late_stranger, via()], options=PATIENT | LEARNING),
+    "first_write_through_a_mixed_balancer": Case("put", [balancer_before_two_databases], options=LEARNING),
     # An error is true.
     "unsent_to_refusing_endpoint": Case("put", [refusing], error="failed"),
     "unsent_to_dead_endpoint": Case("put", [dead], error="failed", options=BRIEF),
@@ -291,7 +318,7 @@ def test_a_paused_leader_is_passed_and_forgotten(with_each_caller: Runner) -> No
 
         # The command looks up no leaders, so it begins at the leader.
         is_library, follower, leader = trial.caller != "command", trial.proxy(follow).url, trial.proxy(lead).url
-        results = trial.run([follower, leader] if is_library else [leader, follower], calls(), **PATIENT | KNOWN)
+        results = trial.run([follower, leader] if is_library else [leader, follower], calls(), **PATIENT)
         assert set(results) == {Result()}
         assert len(held) == 1 and overlaps[0]
 
@@ -338,7 +365,7 @@ def test_a_write_with_two_open_attempts_happens_once(with_each_caller: Runner) -
 
         has_committed = threading.Event()
         endpoints = [trial.proxy(commit_and_hold).url, trial.proxy(repeat).url]
-        assert trial.run(endpoints, [(trial.key, SMALL)], **PATIENT | KNOWN) == [Result()]
+        assert trial.run(endpoints, [(trial.key, SMALL)], **PATIENT) == [Result()]
         assert written == [trial.site.db.get(trial.key)] and overlaps[0]
 
     with_each_caller(check)

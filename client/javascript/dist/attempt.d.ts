@@ -1,4 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { type Database } from "./database.js";
 import type { Problem } from "./errors.js";
 import { Failure } from "./response.js";
 import type { Settings } from "./settings.js";
@@ -26,10 +27,8 @@ export interface Attempt extends Peer {
     signal: AbortSignal | undefined;
     /** Called when the attempt is silent. It may replace `signal`. The attempt goes on. */
     readonly onSilent?: () => void;
-    /** The value of the header `Trandb-Database`. */
-    readonly database?: string;
-    /** Receives the response, whatever its status. */
-    readonly onResponse?: (response: HttpResponse) => void;
+    /** It gives the request its header, and learns from the response. A lookup of leaders has none. */
+    readonly database?: Database;
 }
 type Network = {
     readonly settings: Settings;

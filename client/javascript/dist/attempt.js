@@ -15,7 +15,8 @@ import { now, onAbort, startTimer } from "./time.js";
     ...query.headers
   } : {};
   if (method === "POST" && typeof body === "string") headers["content-type"] = "application/json";
-  if (attempt.database) headers[DATABASE_HEADER] = attempt.database;
+  const database = attempt.database?.header;
+  if (database) headers[DATABASE_HEADER] = database;
   if (authorization) headers.authorization = authorization;
   const isLong = (query.valueBytes ?? body.length) > HEDGED_BYTES_MAX;
   // The end of a long body travels unseen, from the buffers of the system or of a proxy.
@@ -85,7 +86,7 @@ import { now, onAbort, startTimer } from "./time.js";
 }
 /** Rejects only if no response arrives. */ async function interpret(query, pending, attempt) {
   const response = await pending;
-  attempt.onResponse?.(response);
+  attempt.database?.learn(response);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);

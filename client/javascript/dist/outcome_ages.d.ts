@@ -1,5 +1,4 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import type { Origin } from "./database.js";
 import { type Moment } from "./time.js";
 /** The time for which the server keeps an outcome. */
 export declare const OUTCOME_KEPT_MS = 600000;
@@ -10,7 +9,6 @@ export declare function isRemembered(firstSent: Moment): boolean;
 /** The writes whose id the caller has got in an error, and may repeat or ask for. */
 export declare class UnsettledWrites {
     #private;
-    add(id: string, firstSent: Moment, origin: Origin): void;
+    add(id: string, firstSent: Moment): void;
     firstSent(id: string): Moment | undefined;
-    origin(id: string): Origin | undefined;
 }

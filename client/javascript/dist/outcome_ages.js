@@ -11,18 +11,12 @@ import { ageMs } from "./time.js";
   return ageMs(firstSent) < OUTCOME_KEPT_MS * 0.9;
 }
 /** The writes whose id the caller has got in an error, and may repeat or ask for. */ export class UnsettledWrites {
-  #writes = new Map();
-  add(id, firstSent, origin) {
-    this.#writes.set(id, {
-      firstSent,
-      origin
-    });
-    if (this.#writes.size > UNSETTLED_MAX) this.#writes.delete(this.#writes.keys().next().value);
+  #firstSent = new Map();
+  add(id, firstSent) {
+    this.#firstSent.set(id, firstSent);
+    if (this.#firstSent.size > UNSETTLED_MAX) this.#firstSent.delete(this.#firstSent.keys().next().value);
   }
   firstSent(id) {
-    return this.#writes.get(id)?.firstSent;
-  }
-  origin(id) {
-    return this.#writes.get(id)?.origin;
+    return this.#firstSent.get(id);
   }
 }

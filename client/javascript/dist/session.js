@@ -41,6 +41,7 @@ _computedKey = Symbol.asyncDispose;
         ...limits,
         ...call,
         signal,
+        mayWrite: true,
         read: readNothing
       });
     } catch (error) {
@@ -67,6 +68,7 @@ _computedKey = Symbol.asyncDispose;
         method: "DELETE",
         path: `/sessions/${this.id}`,
         signal,
+        mayWrite: true,
         read: readNothing
       };
       const result = await sender.exchange(call);
@@ -100,14 +102,16 @@ export async function openSession(context, options) {
   const sentAt = moment();
   // A session whose response was lost has no keys, and expires.
   const read = readJson;
-  const opened = await context.sender.send({
+  const call = {
     method: "POST",
     path: "/sessions",
     lacksId: true,
+    mayWrite: true,
     body,
     signal,
     read
-  });
+  };
+  const opened = await context.sender.send(call);
   const session = new Session(context, opened.session);
   const lease = leaseOf(session);
   await lease.begin(sentAt, ()=>session.renew({

@@ -1,6 +1,6 @@
 // One request to one endpoint, within its time limits.
 
-import { DATABASE_HEADER } from "./database.ts";
+import { type Database, DATABASE_HEADER } from "./database.ts";
 import type { Problem } from "./errors.ts";
 import { blameProxy } from "./proxy.ts";
 import { Failure } from "./response.ts";
@@ -39,10 +39,8 @@ export interface Attempt extends Peer {
   signal: AbortSignal | undefined;
   /** Called when the attempt is silent. It may replace `signal`. The attempt goes on. */
   readonly onSilent?: () => void;
-  /** The value of the header `Trandb-Database`. */
-  readonly database?: string;
-  /** Receives the response, whatever its status. */
-  readonly onResponse?: (response: HttpResponse) => void;
+  /** It gives the request its header, and learns from the response. A lookup of leaders has none. */
+  readonly database?: Database;
 }
 
 type Network = { readonly settings: Settings; readonly transport: Transport };
@@ -56,7 +54,8 @@ export function runAttempt<T>(network: Network, query: Query<T>, attempt: Attemp
   const { method, path, body = "", priority, isStreamed, isBackground } = query;
   const headers: Record<string, string> = query.headers ? { ...query.headers } : {};
   if (method === "POST" && typeof body === "string") headers["content-type"] = "application/json";
-  if (attempt.database) headers[DATABASE_HEADER] = attempt.database;
+  const database = attempt.database?.header;
+  if (database) headers[DATABASE_HEADER] = database;
   if (authorization) headers.authorization = authorization;
   const isLong = (query.valueBytes ?? body.length) > HEDGED_BYTES_MAX;
   // The end of a long body travels unseen, from the buffers of the system or of a proxy.
@@ -128,7 +127,7 @@ export function runAttempt<T>(network: Network, query: Query<T>, attempt: Attemp
 /** Rejects only if no response arrives. */
 async function interpret<T>(query: Query<T>, pending: Promise<HttpResponse>, attempt: Attempt): Promise<Outcome<T>> {
   const response = await pending;
-  attempt.onResponse?.(response);
+  attempt.database?.learn(response);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);

@@ -6,7 +6,6 @@
 import { type Acknowledgement, Acknowledgements, toMembers } from "./acknowledgements.ts";
 import { type CallOptions, checkId, toBytes } from "./arguments.ts";
 import { newId } from "./bytes.ts";
-import type { Origin } from "./database.ts";
 import { onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import type { Call, Failed, Result } from "./exchange.ts";
 import { type KeyRoute, type KeyWrite, toKeyRoute } from "./key_route.ts";
@@ -91,13 +90,12 @@ export class Committer {
 
   /** Returns `null` if the server does not know the write. */
   outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null> {
-    const origin = this.#unsettled.origin(id);
-    const call = { method: "GET", path: `/transactions/${checkId(id)}`, signal, origin, read: readOutcome };
+    const call = { method: "GET", path: `/transactions/${checkId(id)}`, signal, read: readOutcome };
     return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
   }
 
   abort(id: string, signal: AbortSignal | undefined): Promise<Outcome> {
-    return this.#trust(id, this.#sender.send({ ...abortCall(id, this.#unsettled.origin(id) ?? {}), signal }));
+    return this.#trust(id, this.#sender.send({ ...abortCall(id), signal }));
   }
 
   /** Sends the remaining acknowledgements. */
@@ -139,20 +137,15 @@ export class Committer {
     return this.#sender.send({ ...this.#call(operations, "", signal), read });
   }
 
-  #call(
-    operations: EncodedWrite,
-    members: string,
-    signal?: AbortSignal,
-    firstSent?: Moment,
-    origin?: Origin,
-  ): Call<Committed> {
+  #call(operations: EncodedWrite, members: string, signal?: AbortSignal, firstSent?: Moment): Call<Committed> {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
     const { home: key, targetOf, valueBytes } = operations;
-    return { method: "POST", path: "/transactions", body, key, signal, firstSent, origin, read, targetOf, valueBytes };
+    const request = { method: "POST", path: "/transactions", body, valueBytes };
+    return { ...request, key, signal, firstSent, mayWrite: firstSent !== undefined, read, targetOf };
   }
 
   async #write(operations: EncodedWrite, ownId?: string, signal?: AbortSignal): Promise<Committed> {
@@ -160,14 +153,13 @@ export class Committer {
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
-    const origin = (ownId && this.#unsettled.origin(ownId)) || {};
     const { home: key, targetOf, route } = operations;
     const toTransaction = (batch: readonly Acknowledgement[]) =>
-      this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent, origin);
+      this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = route ? [] : this.#acknowledgements.take();
-    let call = route ? { ...route(id), key, signal, firstSent, origin, targetOf } : toTransaction(batch);
+    let call = route ? { ...route(id), key, signal, firstSent, mayWrite: true, targetOf } : toTransaction(batch);
     let result = await this.#sender.exchange(call);
-    if (route && result.failure && isFaultOfProxy(result.failure) && mayRepeat(firstSent) && !signal?.aborted) {
+    if (route && result.failure && isFaultOfProxy(result) && mayRepeat(firstSent) && !signal?.aborted) {
       call = toTransaction([]);
       const second = await this.#sender.exchange(call);
       if (!second.failure) this.#takesKeyRoutes = false;
@@ -221,12 +213,11 @@ export class Committer {
     const { settings } = this.#sender;
     const timeoutMs = Math.max(settings.timeoutMs / 2, RESOLVE_TIMEOUT_MS_MIN);
     const limits = { timeoutMs, attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2) };
-    const [firstSent, origin] = [call.firstSent!, call.origin!];
-    const abort = { ...abortCall(id, origin), ...limits };
-    const aborted = isRemembered(firstSent) ? await this.#sender.exchange(abort) : undefined;
+    const firstSent = call.firstSent!;
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({ ...abortCall(id), ...limits }) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
     if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
-    this.#unsettled.add(id, firstSent, origin);
+    this.#unsettled.add(id, firstSent);
     if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
     const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({ ...call, ...limits }) : undefined;
     if (repeated && !repeated.failure) return repeated.value;
@@ -236,8 +227,9 @@ export class Committer {
 }
 
 /** Returns whether a proxy has refused or changed a request on a key's route, or the response to it. */
-function isFaultOfProxy({ details: { problem, code, isOpen, isTransient } }: Failure): boolean {
-  return !problem && !isTransient && (isOpen || code === "proxy_changes_path");
+function isFaultOfProxy({ failure, wasSent }: Failed): boolean {
+  const { problem, code, isOpen, isTransient } = failure.details;
+  return wasSent && !problem && !isTransient && (isOpen || code === "proxy_changes_path");
 }
 
 function unknownError(message: string, id: string, firstSent: Moment, failure?: Failure): UnknownOutcomeError {
@@ -253,8 +245,8 @@ export function earlierCallError(message: string, id: string, cause: unknown): U
   return new UnknownOutcomeError(text, id, cause instanceof Failure ? cause.details : { problem, cause });
 }
 
-function abortCall(id: string, origin: Origin): Call<Outcome> {
-  return { method: "POST", path: `/transactions/${checkId(id)}/abort`, origin, read: readOutcome };
+function abortCall(id: string): Call<Outcome> {
+  return { method: "POST", path: `/transactions/${checkId(id)}/abort`, mayWrite: true, read: readOutcome };
 }
 
 function readOutcome(response: HttpResponse): Outcome {

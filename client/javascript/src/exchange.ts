@@ -4,7 +4,6 @@
 // failed, but goes on in the background. The first answer of any attempt ends the call.
 
 import { type Attempt, type Outcome, type Query, runAttempt, type Success } from "./attempt.ts";
-import { type Origin, UNKNOWN_DATABASE } from "./database.ts";
 import type { Problem } from "./errors.ts";
 import { type FailedAttempt, maySucceedLater, summarize, type Target } from "./failed_attempts.ts";
 import { mayRepeat } from "./outcome_ages.ts";
@@ -13,7 +12,7 @@ import { Failure } from "./response.ts";
 import type { Router } from "./router.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, childController, type Moment, moment, now, sleep } from "./time.ts";
-import type { HttpResponse, Peer } from "./transport.ts";
+import type { Peer } from "./transport.ts";
 
 const RETRY_DELAY_MS_MIN = 50;
 const RETRY_DELAY_MS_MAX = 2000;
@@ -32,8 +31,8 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
   readonly lacksId?: boolean;
   /** The moment of the first copy of a write. It limits the retries. */
   readonly firstSent?: Moment;
-  /** Present if the call sends a write, aborts it, or asks for its outcome. */
-  readonly origin?: Origin;
+  /** Whether it sends or aborts a write, or opens, renews or ends a session. */
+  readonly mayWrite?: boolean;
   /** Returns the key or the prefix that the message of a failure names. */
   readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
 }
@@ -42,7 +41,7 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
 export interface Failed {
   readonly failure: Failure;
   readonly message: string;
-  /** `false` if no attempt has sent a byte. */
+  /** `false` if no attempt has sent a byte of the request. */
   readonly wasSent: boolean;
 }
 
@@ -118,23 +117,13 @@ export class Exchange<T> {
   /** Returns the failure of the attempt, or `undefined` if it has succeeded or gone into the background. */
   #attemptAt(endpoint: string, isLeader: boolean): Promise<Failure | undefined> {
     const { settings, hedges } = this.#router;
-    const { lacksId, origin, retries = settings.retries, attemptTimeoutMs = settings.attemptTimeoutMs } = this.#call;
+    const { lacksId, retries = settings.retries, attemptTimeoutMs = settings.attemptTimeoutMs } = this.#call;
     if (!this.#tried.includes(endpoint)) this.#tried.push(endpoint);
     // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
     const share = this.#failed.length > 0 && this.#hasUntried ? 0.5 : 1;
     const timeoutMs = Math.min(attemptTimeoutMs, (this.#deadline - now()) * share);
     const [sentAt, { authorization }] = [moment(), settings.token];
     const connectMs = this.#hasUntried ? Math.min(timeoutMs, CONNECT_MS_MAX) : timeoutMs;
-    const database = settings.database.headerFor(endpoint, origin);
-    let isUnchecked = database === UNKNOWN_DATABASE;
-    const onResponse = (response: HttpResponse) => {
-      if (!settings.database.learn(database, response)) return;
-      isUnchecked = false;
-      if (origin) origin.endpoint = undefined;
-    };
-    const noteOpen = () => {
-      if (origin && isUnchecked) origin.endpoint ??= endpoint;
-    };
     return new Promise((resolve, reject) => {
       let silence: FailedAttempt | undefined;
       const onSilent = () => {
@@ -142,7 +131,6 @@ export class Exchange<T> {
         this.#router.recordFailure(attempt, failure);
         const hasTarget = this.#hasUntried || (settings.endpoints.length === 1 && retries > 0);
         if (this.#race || lacksId || !hasTarget || !hedges.tryTake()) return;
-        noteOpen();
         this.#failed.push(silence = { endpoint, failure });
         this.#race = childController(this.#call.signal);
         attempt.signal = this.#race.signal;
@@ -150,10 +138,9 @@ export class Exchange<T> {
         resolve(undefined);
       };
       const [deadline, signal] = [this.#deadline, this.#signal];
-      const attempt = { endpoint, timeoutMs, connectMs, deadline, signal, onSilent, database, onResponse };
+      const attempt = { endpoint, timeoutMs, connectMs, deadline, signal, onSilent, database: settings.database };
       const finish = (outcome: Outcome<T>) => {
         this.#wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
-        if (outcome instanceof Failure && outcome.details.isOpen && !silence) noteOpen();
         if (silence && !this.#answer) this.#failed = this.#failed.filter((other) => other !== silence);
         this.#record(outcome, attempt, isLeader);
         resolve(outcome instanceof Failure ? outcome : undefined);

@@ -1,7 +1,6 @@
 // The server forgets an outcome after ten minutes. A later copy of the write would run again, and a later abort would
 // deny its commit.
 
-import type { Origin } from "./database.ts";
 import { ageMs, type Moment } from "./time.ts";
 
 /** The time for which the server keeps an outcome. */
@@ -21,18 +20,14 @@ export function isRemembered(firstSent: Moment): boolean {
 
 /** The writes whose id the caller has got in an error, and may repeat or ask for. */
 export class UnsettledWrites {
-  readonly #writes = new Map<string, { firstSent: Moment; origin: Origin }>();
+  readonly #firstSent = new Map<string, Moment>();
 
-  add(id: string, firstSent: Moment, origin: Origin): void {
-    this.#writes.set(id, { firstSent, origin });
-    if (this.#writes.size > UNSETTLED_MAX) this.#writes.delete(this.#writes.keys().next().value!);
+  add(id: string, firstSent: Moment): void {
+    this.#firstSent.set(id, firstSent);
+    if (this.#firstSent.size > UNSETTLED_MAX) this.#firstSent.delete(this.#firstSent.keys().next().value!);
   }
 
   firstSent(id: string): Moment | undefined {
-    return this.#writes.get(id)?.firstSent;
-  }
-
-  origin(id: string): Origin | undefined {
-    return this.#writes.get(id)?.origin;
+    return this.#firstSent.get(id);
   }
 }

@@ -2,10 +2,13 @@
 
 import { TranDBError, UnavailableError } from "./errors.ts";
 import { type Call, Exchange, type Result } from "./exchange.ts";
+import { readJson } from "./response.ts";
 import type { Router } from "./router.ts";
 import { Semaphore } from "./semaphore.ts";
 import type { Settings } from "./settings.ts";
 import { now } from "./time.ts";
+
+const DATABASE_PROBE = { method: "GET", path: "/limits", read: readJson };
 
 /** The calls in progress. */
 export class Sender {
@@ -65,7 +68,18 @@ export class Sender {
 
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */
   exchange<T>(call: Call<T>): Promise<Result<T>> {
+    if (call.mayWrite && this.settings.database.mustBeAsked) return this.#learnDatabaseAndExchange(call);
     return new Exchange(this.router, call).run();
+  }
+
+  async #learnDatabaseAndExchange<T>(call: Call<T>): Promise<Result<T>> {
+    const { signal, attemptTimeoutMs, ignoresProgress, priority = "low", timeoutMs = this.settings.timeoutMs } = call;
+    const deadline = now() + timeoutMs;
+    const limits = { signal, timeoutMs, attemptTimeoutMs, ignoresProgress, priority };
+    const probe = await this.exchange({ ...DATABASE_PROBE, ...limits });
+    if (probe.failure) return { ...probe, isOpen: false, wasSlow: false, wasSent: false };
+    this.settings.database.wasAsked = true;
+    return await this.exchange({ ...call, timeoutMs: deadline - now() });
   }
 }
 

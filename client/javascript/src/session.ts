@@ -55,7 +55,7 @@ export class Session {
     const sentAt = moment();
     try {
       const call = { method: "POST", path: `/sessions/${this.id}/renew`, key: `\0session/${this.id}` };
-      await sender.send({ ...limits, ...call, signal, read: readNothing });
+      await sender.send({ ...limits, ...call, signal, mayWrite: true, read: readNothing });
     } catch (error) {
       if (!(error instanceof TranDBError && error.reason === "session_ended")) throw error;
       this.#lease.end("has ended");
@@ -75,7 +75,7 @@ export class Session {
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({ signal }, async () => {
-      const call = { method: "DELETE", path: `/sessions/${this.id}`, signal, read: readNothing };
+      const call = { method: "DELETE", path: `/sessions/${this.id}`, signal, mayWrite: true, read: readNothing };
       const result = await sender.exchange(call);
       if (!result.failure) return;
       if (!result.isOpen && !sender.router.transport.mayResend) signal?.throwIfAborted();
@@ -102,7 +102,8 @@ export async function openSession(context: Context, options: SessionOptions): Pr
   const sentAt = moment();
   // A session whose response was lost has no keys, and expires.
   const read = readJson<{ session: string }>;
-  const opened = await context.sender.send({ method: "POST", path: "/sessions", lacksId: true, body, signal, read });
+  const call = { method: "POST", path: "/sessions", lacksId: true, mayWrite: true, body, signal, read };
+  const opened = await context.sender.send(call);
   const session = new Session(context, opened.session);
   const lease = leaseOf(session)!;
   await lease.begin(sentAt, () => session.renew({ signal }));

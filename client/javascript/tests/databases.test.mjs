@@ -9,12 +9,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, newId } from "trandb";
 import {
   aborted,
-  databaseAt,
   eventually,
   isReady,
   loseResponse,
   open,
   PATIENT,
+  problem,
   refusingEndpoint,
   run,
   runModule,
@@ -27,25 +27,33 @@ import {
 const HEADER = "trandb-database";
 const WRONG_DATABASE = { name: "TranDBError", code: "wrong_database", outcome: "not_committed", retryable: false };
 
+async function startEmpty(t, endpoint) {
+  const server = spawn(process.env.TRANDB_SERVER, ["--in-memory", "--listen", endpoint], { env: {}, stdio: "ignore" });
+  t.after(() => server.kill("SIGKILL"));
+  await eventually(() => isReady(endpoint));
+  return server;
+}
+
 /** Starts a server. Returns its endpoint, and the function that replaces it with an empty one. */
 async function startLosable(t) {
   const endpoint = await refusingEndpoint(t);
-  const startEmpty = async () => {
-    const server = spawn(process.env.TRANDB_SERVER, ["--in-memory", "--listen", endpoint], {
-      env: {},
-      stdio: "ignore",
-    });
-    t.after(() => server.kill("SIGKILL"));
-    await eventually(() => isReady(endpoint));
-    return server;
-  };
-  const first = await startEmpty();
+  const first = await startEmpty(t, endpoint);
   const loseVolume = async () => {
     first.kill("SIGKILL");
     await once(first, "exit");
-    await startEmpty();
+    await startEmpty(t, endpoint);
   };
   return [endpoint, loseVolume];
+}
+
+async function databaseAt(url) {
+  return (await (await fetch(`${url}/cluster`)).json()).database;
+}
+
+/** Lets a request reach its server, and never responds. */
+async function holdResponse(send) {
+  await (await send()).arrayBuffer();
+  return new Promise(() => {});
 }
 
 /** Returns the options of a client whose requests go through `handle(url, send, init)`. */
@@ -138,7 +146,7 @@ test("an outage beside another database is an outage", async (t) => {
   }
 });
 
-test("a silent first write outlasts the refusal of its hedge", async (t) => {
+test("a silent write outlasts the refusal of its hedge", async (t) => {
   const [own, other] = await times(2, () => start(t));
   let status;
   const pauseFirst = async (url, send) => {
@@ -147,44 +155,91 @@ test("a silent first write outlasts the refusal of its hedge", async (t) => {
     status ??= response.status;
     return response;
   };
-  assert.equal(await open(t, [own.url, other.url], through(pauseFirst)).add("n"), 1n);
+  const options = { ...through(pauseFirst), database: await databaseAt(own.url) };
+  assert.equal(await open(t, [own.url, other.url], options).add("n"), 1n);
   assert.deepEqual([status, await textOf(own.client, "n"), await other.client.count()], [421, "1", 0]);
 });
 
-test("another database never settles a first write", async (t) => {
-  const [own, other] = await times(2, () => start(t));
-  const [headers, id] = [new Set(), newId()];
-  let isCut = true;
-  const cutFirst = (url, send, init) => {
-    if (url.startsWith(own.url)) return isCut ? loseResponse(send) : send();
-    headers.add(init.headers[HEADER]);
-    return send();
-  };
-  const client = open(t, [own.url, other.url], through(cutFirst));
-  const add = () => client.add("n", 1, { id });
-  for (const call of [add, add, () => client.abort(id), () => client.outcome(id)]) {
-    await assert.rejects(call, { name: "UnknownOutcomeError" });
-  }
-  isCut = false;
-  assert.equal(await client.abort(id), "committed");
-  assert.deepEqual([...headers], [own.url.replace("http://", "at ")]);
-  assert.deepEqual([await textOf(own.client, "n"), await other.client.count()], ["1", 0]);
-});
-
-test("a first write goes on if its first response names the database", async (t) => {
+test("a read precedes the first write, unless the client has its database", async (t) => {
   const { url } = await start(t);
-  // Two names of a single server stand for two proxies.
-  const failFirst = (target, send, init) => {
-    if (target.startsWith(url)) init.headers["trandb-test"] = "outcome=unknown";
-    return send();
+  const id = await databaseAt(url);
+  const requestsOf = async (call, database) => {
+    const requests = [];
+    const record = (target, send, init) => {
+      requests.push(`${new URL(target).pathname === "/limits" ? "read" : "write"} ${init.headers[HEADER]}`);
+      return send();
+    };
+    const client = open(t, url, { ...through(record), database });
+    await call(client);
+    await client.close();
+    return [...new Set(requests)];
   };
-  assert.equal(await open(t, [url, url.replace("127.0.0.1", "localhost")], through(failFirst)).add("n"), 1n);
+  for (const call of [(db) => db.add("n"), (db) => db.abort(newId()), (db) => db.session()]) {
+    assert.deepEqual(await requestsOf(call), ["read ?", `write ${id}`]);
+    assert.deepEqual(await requestsOf(call, id), [`write ${id}`]);
+    assert.deepEqual(await requestsOf(call, "any"), ["write undefined"]);
+  }
 });
 
-test("a first write passes a paused node", async (t) => {
+test("a server that names no database is asked once", async (t) => {
+  const [{ url }, requests] = [await start(t), []];
+  const dropHeader = (target, send, init) => {
+    requests.push(`${new URL(target).pathname} ${init.headers[HEADER]}`);
+    delete init.headers[HEADER];
+    return send();
+  };
+  const client = open(t, url, through(dropHeader));
+  assert.deepEqual([await client.add("n"), await client.add("n")], [1n, 2n]);
+  assert.deepEqual(requests.slice(0, 3), ["/limits ?", "/transactions ?", "/transactions ?"]);
+  await client.close();
+});
+
+test("a write does not happen if its read fails or is cancelled", async (t) => {
+  const [{ url }, paths, controller] = [await start(t), [], new AbortController()];
+  const cases = [
+    [loseResponse, "UnavailableError"],
+    [() => problem(503, "not_ready"), "UnavailableError"],
+    [(send) => (controller.abort(), holdResponse(send)), "AbortError"],
+  ];
+  for (const [fault, name] of cases) {
+    const fail = async (target, send) => (paths.push(new URL(target).pathname), await fault(send));
+    const client = open(t, url, { ...through(fail), mayResend: true });
+    await assert.rejects(client.add("n", 1, { signal: controller.signal }), { name });
+    await client.close();
+  }
+  assert.deepEqual(paths, Array(3).fill("/limits"));
+});
+
+test("a stranger at the address of a member shares no write", async (t) => {
+  const nodes = await startCluster(t);
+  const endpoints = nodes.map(({ endpoint }) => endpoint);
+  await nodes[0].kill();
+  await startEmpty(t, endpoints[0]);
+  const delayStranger = async (url, send) => {
+    const response = await send();
+    return new URL(url).host === endpoints[0] && response.ok ? holdResponse(() => response) : response;
+  };
+  const client = open(t, endpoints, { ...through(delayStranger), retries: PATIENT.retries });
+  assert.equal(await client.add("n"), 1n);
+  assert.equal(await open(t, endpoints[0]).get("n"), null);
+  await client.close();
+});
+
+test("a balancer before two databases applies a write once", async (t) => {
+  const [own, other] = await times(2, () => start(t));
+  let requests = 0;
+  const balance = (url, send, init) =>
+    requests++ === 0 ? holdResponse(() => fetch(url.replace(own.url, other.url), init)) : send();
+  const client = open(t, own.url, { ...through(balance), retries: 1 });
+  assert.equal(await client.add("n"), 1n);
+  assert.deepEqual([await textOf(own.client, "n"), await other.client.count()], ["1", 0]);
+  await client.close();
+});
+
+test("a first write passes a paused node under another name", async (t) => {
   const nodes = await startCluster(t);
   process.kill(nodes[0].pid, "SIGSTOP");
-  const client = open(t, nodes.map(({ endpoint }) => endpoint));
+  const client = open(t, nodes.map(({ endpoint }) => endpoint.replace("127.0.0.1", "[::ffff:127.0.0.1]")));
   assert.equal(await client.add("n"), 1n);
   await client.close();
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client } from "trandb";
-import { problem, stopTime } from "./support.mjs";
+import { problem, stopTime, STUBBED } from "./support.mjs";
 
 const value = (text) => new Response(text, { headers: { etag: '"e1-1"' } });
 const committed = () => Response.json({ outcome: "committed", versions: { k: "e1-1" } });
@@ -21,7 +21,7 @@ class Nodes {
         this.requests.push({ node, path, signal, body: body && JSON.parse(body), respond });
       });
     const endpoints = [...names].map((name) => `${name}.invalid:1`);
-    this.client = new Client(endpoints, { fetch, mayResend: false, retries: 0, ...options });
+    this.client = new Client(endpoints, { ...STUBBED, fetch, mayResend: false, retries: 0, ...options });
   }
 
   /** Returns the nodes of all requests so far. */

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { setImmediate as nextTask } from "node:timers/promises";
 import { Sharding } from "../dist/sharding.js";
-import { eventually, open, problem, ROOT, startCluster } from "./support.mjs";
+import { eventually, open, problem, ROOT, startCluster, STUBBED } from "./support.mjs";
 
 const shardOf = (key) => new Sharding(2, []).shardOf(key);
 const KEYS = [0, 1].map((shard) => [..."klmnopq"].find((key) => shardOf(key) === shard));
@@ -27,7 +27,7 @@ class Nodes {
     t.mock.method(performance, "now", () => this.nowMs);
     this.leaders = leaders;
     const fetch = async (url, init) => await this.#respond(new URL(url), init);
-    this.client = open(t, [...names].map((name) => `${name}.invalid:1`), { fetch, ...options });
+    this.client = open(t, [...names].map((name) => `${name}.invalid:1`), { ...STUBBED, fetch, ...options });
   }
 
   #respond({ host: [node], pathname }, init) {

@@ -4,7 +4,6 @@ import { createServer } from "node:net";
 import { test } from "node:test";
 import { ConflictError, newId, ResultLostError, UnavailableError, UnknownOutcomeError } from "trandb";
 import {
-  databaseAt,
   intercept,
   listen,
   loseResponse,
@@ -12,6 +11,7 @@ import {
   problem,
   refusingEndpoint,
   start,
+  STUBBED,
   suspender,
   textOf,
   times,
@@ -49,8 +49,7 @@ test("a write fails over without a delay", async (t) => {
     requests.length === 1 ? problem(504, "outcome_unknown", { outcome: "unknown" }) : send()
   );
   // Only a retry has a delay, and this client has no retries.
-  const endpoints = [...await times(2, () => refusingEndpoint(t)), closing, url];
-  const client = open(t, endpoints, { ...options, retries: 0, database: await databaseAt(url) });
+  const client = open(t, [...await times(2, () => refusingEndpoint(t)), closing, url], { ...options, retries: 0 });
   assert.equal(await client.add("n"), 1n);
   assert.deepEqual(requests.map(({ body }) => body.id), Array(4).fill(requests[0].body.id));
 });
@@ -163,7 +162,7 @@ test("a refusal after an unseen copy does not deny the write", async (t) => {
     await (await send()).arrayBuffer();
     return send({ headers: { ...init.headers, "trandb-test": "503" } });
   });
-  assert.equal(await server.connect({ fetch }).add("n"), 1n);
+  assert.equal(await server.connect({ ...STUBBED, fetch }).add("n"), 1n);
 });
 
 test("a cancelled write has not happened, or succeeds", async (t) => {
@@ -191,11 +190,10 @@ test("calls fail over, and stay with the endpoint that responds", async (t) => {
   let gatewayRequests = 0;
   const gateway = createHttpServer((_, response) => (gatewayRequests++, response.writeHead(502).end("Bad Gateway")));
   const [refusing, silent] = [await refusingEndpoint(t), await listen(t, createServer())];
-  const [endpoints, database] = [`${refusing}, ${silent}, ${await listen(t, gateway)}, ${url}`, await databaseAt(url)];
-  const client = open(t, endpoints, { attemptTimeoutMs: 2000, database });
+  const client = open(t, `${refusing}, ${silent}, ${await listen(t, gateway)}, ${url}`, { attemptTimeoutMs: 2000 });
   assert.equal(await client.add("n"), 1n);
 
-  const steady = open(t, [await listen(t, createHttpServer(gateway.listeners("request")[0])), url], { database });
+  const steady = open(t, [await listen(t, createHttpServer(gateway.listeners("request")[0])), url]);
   const before = gatewayRequests;
   for (let round = 0; round < 3; round++) await steady.add("n");
   assert.equal(gatewayRequests, before + 1);
@@ -209,7 +207,7 @@ test("a refused connection leaves no doubt", async (t) => {
 test("the response of another server is no result", async (t) => {
   let status = 200;
   const endpoint = await listen(t, createHttpServer((_, response) => response.writeHead(status).end("<html>")));
-  const client = open(t, endpoint);
+  const client = open(t, endpoint, STUBBED);
   for (status of [200, 404]) {
     await assert.rejects(client.get("k"), { name: "TranDBError" });
     await assert.rejects(client.stat("k"), { name: "TranDBError" });

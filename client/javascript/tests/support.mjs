@@ -24,6 +24,9 @@ export const PATIENCE_MS = 120_000;
 /** The options with which a slow machine causes no failure. */
 export const PATIENT = { timeoutMs: PATIENCE_MS, retries: 30 };
 
+/** The option for stubs that expect a write as their first request. It turns off the read before a first write. */
+export const STUBBED = { database: "any" };
+
 export function start(t, { client, ...options } = {}) {
   return startTestServer(t, { ...options, client: { ...PATIENT, ...client } });
 }
@@ -135,11 +138,6 @@ export async function startCluster(t) {
   });
 }
 
-/** Returns the id of a server's database. A client needs it to take its first write past an endpoint that has failed. */
-export async function databaseAt(url) {
-  return (await (await fetch(`${url}/cluster`)).json()).database;
-}
-
 export function isReady(endpoint) {
   return fetch(`http://${endpoint}/readyz`).then(({ ok }) => ok, () => false);
 }
@@ -175,7 +173,7 @@ export function intercept(handle = (_, send) => send()) {
     requests.push(request);
     return Promise.resolve(handle(request, (changes) => globalThis.fetch(url, { ...init, ...changes })));
   };
-  return [{ fetch, mayResend: false }, requests];
+  return [{ ...STUBBED, fetch, mayResend: false }, requests];
 }
 
 /** Returns an error response of the server. */

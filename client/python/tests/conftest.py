@@ -19,6 +19,7 @@ SERVER = os.environ.get("TRANDB_SERVER") or str(BINARIES / "trandb-server")
 for name in [name for name in os.environ if name.startswith("TRANDB_")]:
     del os.environ[name]
 os.environ["TRANDB_SERVER"] = SERVER
+STUBBED = ("connections", "hedges", "http", "leaders", "networks", "outcomes")
 
 
 @pytest.fixture(scope="session")
@@ -74,6 +75,14 @@ def no_proxy(monkeypatch):
 def silence(monkeypatch):
     """Turns hedges off, since a loaded machine would add requests at random. `test_hedges.py` replaces this."""
     monkeypatch.setattr("trandb._clock._SILENCE_SECONDS", math.inf)
+
+
+@pytest.fixture(autouse=True)
+def any_database(request, monkeypatch):
+    """Turns off the read before a first write, in the modules whose stubs expect the write as their first request."""
+    if request.module.__name__.removeprefix("test_") in STUBBED:
+        monkeypatch.setenv("TRANDB_DATABASE", "any")
+        monkeypatch.setitem(trandb.testing._DEFAULTS, "database", "any")
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import httpx
 import pytest
-from support import PATIENT, TIMEOUT, Network, eventually, lose_response, reserve_address
+from support import PATIENT, TIMEOUT, Network, eventually, lose_response, problem, refuse, reserve_address
 
 import trandb
 from trandb.testing import TestServer
@@ -138,8 +138,7 @@ def test_an_outage_beside_another_database_is_an_outage(connect, stack, db, othe
     assert raised.value.code is None
 
 
-@pytest.mark.parametrize("knows_id", [False, True])
-def test_a_silent_write_outlasts_the_refusal_of_its_hedge(server, other, rival, hedges, knows_id):
+def test_a_silent_write_outlasts_the_refusal_of_its_hedge(server, other, rival, hedges):
     async def pause_first(request, forward):
         if is_for(server, request):
             await refused.wait()
@@ -150,7 +149,7 @@ def test_a_silent_write_outlasts_the_refusal_of_its_hedge(server, other, rival, 
         return response
 
     refused, statuses = asyncio.Event(), []
-    options = {"retries": 0, "database": rival.cluster()["database"] if knows_id else None}
+    options = {"retries": 0, "database": rival.cluster()["database"]}
     with trandb.Client([server.url, other.url], **PATIENT | options, transport=Network(pause_first)) as db:
         assert db.add("n") == 1
     assert statuses == [421]
@@ -173,41 +172,94 @@ def test_a_hedge_outlasts_the_refusal_of_the_silent_attempt(server, other, rival
         assert db.get("n") is None
 
 
-def test_another_database_never_settles_a_first_write(server, other, rival):
-    def cut_first(request, forward):
-        return lose_response(request, forward) if is_for(server, request) else forward(request)
+@pytest.mark.parametrize("name", ["add", "abort", "session"])
+def test_a_read_precedes_the_first_write(server, rival, name):
+    network, id = Network(), rival.cluster()["database"]
+    with trandb.Client(server.url, **PATIENT, transport=network) as db:
+        getattr(db, name)(*{"add": ["n"], "abort": [uuid4()], "session": []}[name])
+        db.add("n")
+    first, *rest = network.requests
+    assert (first.method, first.url.path, first.headers[HEADER]) == ("GET", "/limits", "?")
+    assert {request.headers[HEADER] for request in rest} == {id}
 
-    network, id = Network(cut_first), uuid4()
-    with trandb.Client([server.url, other.url], **PATIENT | {"retries": 0}, transport=network) as db:
+
+def test_a_client_that_has_its_database_reads_nothing_first(server, rival):
+    network = Network()
+    for database in ["any", rival.cluster()["database"]]:
+        with trandb.Client(server.url, **PATIENT, database=database, transport=network) as db:
+            db.add("n")
+    assert "GET" not in [request.method for request in network.requests]
+
+
+def test_a_server_that_names_no_database_is_asked_once(server):
+    async def drop_header(request, forward):
+        response = await forward(request)
+        del response.headers[HEADER]
+        return response
+
+    network = Network(drop_header)
+    with trandb.Client(server.url, **PATIENT, transport=network) as db:
+        assert [db.add("n"), db.add("n")] == [1, 2]
+    assert [request.url.path for request in network.requests].count("/limits") == 1
+    assert {request.headers[HEADER] for request in network.requests} == {"?"}
+
+
+async def be_unready(request, forward):
+    return problem(503, "not_ready")
+
+
+@pytest.mark.parametrize("fault", [lose_response, refuse, be_unready])
+def test_a_write_does_not_happen_if_its_read_fails(server, fault):
+    network = Network(fault)
+    with trandb.Client(server.url, **PATIENT | {"retries": 1}, transport=network) as db:
         for _ in range(2):
-            with pytest.raises(trandb.UnknownOutcomeError, match="wrong_database"):
-                db.add("n", id=id)
-        for ask in (db.abort, db.outcome):
-            with pytest.raises((trandb.UnknownOutcomeError, trandb.UnavailableError)):
-                ask(id)
-        network.intercept = None
-        assert db.abort(id) == "committed"
-    headers = {request.headers[HEADER] for request in network.requests if is_for(other, request)}
-    assert headers == {f"at {server.url.removeprefix('http://')}"} and rival.get_value("n") == b"1"
+            with pytest.raises(trandb.UnavailableError, match=r"after 2 attempts.*the write did not happen"):
+                db.add("n")
+    assert [request.url.path for request in network.requests] == 4 * ["/limits"]
 
 
-def test_a_first_write_goes_on_if_its_database_is_known(server):
-    """Two names of a single server stand for two proxies. The response to the first attempt names the database."""
+def test_a_stranger_at_the_address_of_a_member_shares_no_write(stack, cluster, hedges):
+    """Only the refusals of the stranger arrive in time."""
 
-    async def fail_once(request, forward):
-        network.intercept, request.headers["Trandb-Test"] = None, "outcome=unknown"
+    async def delay_stranger(request, forward):
+        response = await forward(request)
+        if request.url.netloc.decode() == address and response.is_success:
+            await response.aclose()
+            await asyncio.sleep(TIMEOUT)
+        return response
+
+    address = cluster.endpoints[0]
+    cluster.processes[0].kill()
+    cluster.processes[0].wait()
+    start_empty(stack, address)
+    with trandb.Client(cluster.endpoints, **PATIENT, transport=Network(delay_stranger)) as db:
+        assert db.add("n") == 1
+    with trandb.Client(address, **PATIENT) as stranger:
+        assert stranger.get("n") is None
+
+
+def test_a_balancer_before_two_databases_applies_a_write_once(server, other, rival, hedges):
+    """The first request goes to the other database, whose response is late."""
+
+    async def balance(request, forward):
+        if request is network.requests[0]:
+            request.url = request.url.copy_with(port=httpx.URL(other.url).port)
+            await (await forward(request)).aread()
+            has_arrived.set()
+            await asyncio.sleep(TIMEOUT)
+        await has_arrived.wait()
         return await forward(request)
 
-    network = Network(fail_once)
-    endpoints = [server.url, server.url.replace("127.0.0.1", "localhost")]
-    with trandb.Client(endpoints, **PATIENT | {"retries": 0}, transport=network) as db:
+    network, has_arrived = Network(balance), asyncio.Event()
+    with trandb.Client(server.url, **PATIENT, transport=network) as db:
         assert db.add("n") == 1
-    assert network.requests[1].url.host == "localhost" and len(network.ids()) == 2
+    assert rival.get_value("n") == b"1" and other.client(**PATIENT).get("n") is None
 
 
-def test_a_first_write_passes_a_paused_node(connect, cluster, hedges):
+def test_a_first_write_passes_a_paused_node_under_another_name(cluster, connect, hedges):
     cluster.processes[0].send_signal(signal.SIGSTOP)
-    assert connect(cluster.endpoints, retries=30)("add", "n") == 1
+    endpoints = [endpoint.replace("127.0.0.1", "[::ffff:127.0.0.1]") for endpoint in cluster.endpoints]
+    assert connect(endpoints, retries=30)("add", "n") == 1
 
 
 @pytest.mark.parametrize(

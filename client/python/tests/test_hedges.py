@@ -79,14 +79,12 @@ def test_a_signal_ends_both_attempts(stack):
         assert all(peer.is_closed.wait(TIMEOUT) for peer in peers)
 
 
-def test_a_greenlet_hedges(stack, server, rival, monkeypatch):
-    monkeypatch.setenv("TRANDB_DATABASE", rival.cluster()["database"])
+def test_a_greenlet_hedges(stack, server):
     source = f"print(trandb.Client([{Peer(stack).url!r}, {server.url!r}], timeout={10 * TIMEOUT}).add('n'))"
     assert output(program(server, source, "import gevent.monkey; gevent.monkey.patch_all()")) == "1"
 
 
-def test_a_silent_attempt_goes_on_if_no_thread_can_start(stack, server, rival, monkeypatch):
-    monkeypatch.setenv("TRANDB_DATABASE", rival.cluster()["database"])
+def test_a_silent_attempt_goes_on_if_no_thread_can_start(stack, server, monkeypatch):
     monkeypatch.setattr("trandb._io.threads.start_thread", lambda *_: None)
     with trandb.Client([Peer(stack).url, server.url], **PATIENT, attempt_timeout=1) as db:
         assert db.add("n") == 1

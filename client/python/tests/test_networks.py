@@ -374,9 +374,8 @@ def test_a_renewal_leaves_an_endpoint_that_drips(server):
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         threading.Thread(target=drip, args=[listener], daemon=True).start()
         with server.client(**PATIENT) as opener:
-            id, database = opener.session(ttl=12, keep_alive=False).id, opener.cluster()["database"]
-        endpoints = [f"127.0.0.1:{listener.getsockname()[1]}", server.url]
-        db = stack.enter_context(trandb.Client(endpoints, **PATIENT, database=database))
+            id = opener.session(ttl=12, keep_alive=False).id
+        db = stack.enter_context(trandb.Client([f"127.0.0.1:{listener.getsockname()[1]}", server.url], **PATIENT))
         assert db.session_by_id(id).renew()
 
 

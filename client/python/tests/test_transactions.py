@@ -189,7 +189,7 @@ def test_large_reads_of_a_repeated_commit_are_omitted(server, db):
 def test_a_bound_after_an_addition_causes_no_conflict(server):
     with server.client(**PATIENT, transport=(network := Network())) as db:
         db.transaction(lambda tx: (tx.add("n", 3), tx.require(Check.between("n", 3, 5)), tx.add("n")))
-    assert json.loads(network.requests[0].content)["checks"] == [{"key": "n", "at_least": 0, "at_most": 2}]
+    assert json.loads(network.requests[1].content)["checks"] == [{"key": "n", "at_least": 0, "at_most": 2}]
 
 
 def test_the_read_of_a_commit_is_checked(server, rival):

@@ -56,19 +56,17 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     }, ()=>this.#write(encoded, undefined, signal));
   }
   /** Returns `null` if the server does not know the write. */ outcome(id, signal) {
-    const origin = this.#unsettled.origin(id);
     const call = {
       method: "GET",
       path: `/transactions/${checkId(id)}`,
       signal,
-      origin,
       read: readOutcome
     };
     return this.#trust(id, this.#sender.send(call).catch(onCode("transaction_not_found", null)));
   }
   abort(id, signal) {
     return this.#trust(id, this.#sender.send({
-      ...abortCall(id, this.#unsettled.origin(id) ?? {}),
+      ...abortCall(id),
       signal
     }));
   }
@@ -111,24 +109,27 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       read
     });
   }
-  #call(operations, members, signal, firstSent, origin) {
+  #call(operations, members, signal, firstSent) {
     // The server gives up before the attempt does. It also keeps an acknowledged outcome for about this long.
     const { timeoutMs: callMs, attemptTimeoutMs } = this.#sender.settings;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response)=>readCommitted(response, operations);
     const { home: key, targetOf, valueBytes } = operations;
-    return {
+    const request = {
       method: "POST",
       path: "/transactions",
       body,
+      valueBytes
+    };
+    return {
+      ...request,
       key,
       signal,
       firstSent,
-      origin,
+      mayWrite: firstSent !== undefined,
       read,
-      targetOf,
-      valueBytes
+      targetOf
     };
   }
   async #write(operations, ownId, signal) {
@@ -136,20 +137,19 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
-    const origin = ownId && this.#unsettled.origin(ownId) || {};
     const { home: key, targetOf, route } = operations;
-    const toTransaction = (batch)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent, origin);
+    const toTransaction = (batch)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = route ? [] : this.#acknowledgements.take();
     let call = route ? {
       ...route(id),
       key,
       signal,
       firstSent,
-      origin,
+      mayWrite: true,
       targetOf
     } : toTransaction(batch);
     let result = await this.#sender.exchange(call);
-    if (route && result.failure && isFaultOfProxy(result.failure) && mayRepeat(firstSent) && !signal?.aborted) {
+    if (route && result.failure && isFaultOfProxy(result) && mayRepeat(firstSent) && !signal?.aborted) {
       call = toTransaction([]);
       const second = await this.#sender.exchange(call);
       if (!second.failure) this.#takesKeyRoutes = false;
@@ -204,18 +204,14 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
       timeoutMs,
       attemptTimeoutMs: Math.min(settings.attemptTimeoutMs, timeoutMs / 2)
     };
-    const [firstSent, origin] = [
-      call.firstSent,
-      call.origin
-    ];
-    const abort = {
-      ...abortCall(id, origin),
+    const firstSent = call.firstSent;
+    const aborted = isRemembered(firstSent) ? await this.#sender.exchange({
+      ...abortCall(id),
       ...limits
-    };
-    const aborted = isRemembered(firstSent) ? await this.#sender.exchange(abort) : undefined;
+    }) : undefined;
     const outcome = aborted && !aborted.failure ? aborted.value : undefined;
     if (outcome === "not_committed" && isRemembered(firstSent)) return undefined;
-    this.#unsettled.add(id, firstSent, origin);
+    this.#unsettled.add(id, firstSent);
     if (outcome !== "committed") throw unknownError(message, id, firstSent, failure);
     const repeated = mayRepeat(firstSent) ? await this.#sender.exchange({
       ...call,
@@ -228,8 +224,9 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     });
   }
 }
-/** Returns whether a proxy has refused or changed a request on a key's route, or the response to it. */ function isFaultOfProxy({ details: { problem, code, isOpen, isTransient } }) {
-  return !problem && !isTransient && (isOpen || code === "proxy_changes_path");
+/** Returns whether a proxy has refused or changed a request on a key's route, or the response to it. */ function isFaultOfProxy({ failure, wasSent }) {
+  const { problem, code, isOpen, isTransient } = failure.details;
+  return wasSent && !problem && !isTransient && (isOpen || code === "proxy_changes_path");
 }
 function unknownError(message, id, firstSent, failure) {
   const advice = isRemembered(firstSent) ? "client.abort(error.id) decides it" : "read the keys";
@@ -244,11 +241,11 @@ function unknownError(message, id, firstSent, failure) {
     cause
   });
 }
-function abortCall(id, origin) {
+function abortCall(id) {
   return {
     method: "POST",
     path: `/transactions/${checkId(id)}/abort`,
-    origin,
+    mayWrite: true,
     read: readOutcome
   };
 }

@@ -1,6 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type Query, type Success } from "./attempt.js";
-import { type Origin } from "./database.js";
 import type { Problem } from "./errors.js";
 import { type Target } from "./failed_attempts.js";
 import { Failure } from "./response.js";
@@ -16,8 +15,8 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
     readonly lacksId?: boolean;
     /** The moment of the first copy of a write. It limits the retries. */
     readonly firstSent?: Moment;
-    /** Present if the call sends a write, aborts it, or asks for its outcome. */
-    readonly origin?: Origin;
+    /** Whether it sends or aborts a write, or opens, renews or ends a session. */
+    readonly mayWrite?: boolean;
     /** Returns the key or the prefix that the message of a failure names. */
     readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
 }
@@ -25,7 +24,7 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
 export interface Failed {
     readonly failure: Failure;
     readonly message: string;
-    /** `false` if no attempt has sent a byte. */
+    /** `false` if no attempt has sent a byte of the request. */
     readonly wasSent: boolean;
 }
 /** The end of a call. */

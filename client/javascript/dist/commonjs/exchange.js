@@ -4,7 +4,6 @@
 // If an attempt is silent, the call sends a *hedge*: its next attempt begins at once. The silent attempt counts as
 // failed, but goes on in the background. The first answer of any attempt ends the call.
 const { runAttempt } = require("./attempt.js");
-const { UNKNOWN_DATABASE } = require("./database.js");
 const { maySucceedLater, summarize } = require("./failed_attempts.js");
 const { mayRepeat } = require("./outcome_ages.js");
 const { needsProbe, PROBE } = require("./proxy.js");
@@ -82,7 +81,7 @@ const RETRY_AFTER_MS_MAX = 5000;
   }
   /** Returns the failure of the attempt, or `undefined` if it has succeeded or gone into the background. */ #attemptAt(endpoint, isLeader) {
     const { settings, hedges } = this.#router;
-    const { lacksId, origin, retries = settings.retries, attemptTimeoutMs = settings.attemptTimeoutMs } = this.#call;
+    const { lacksId, retries = settings.retries, attemptTimeoutMs = settings.attemptTimeoutMs } = this.#call;
     if (!this.#tried.includes(endpoint)) this.#tried.push(endpoint);
     // After a failure, half of the remaining time is kept for the endpoints that the call has yet to try.
     const share = this.#failed.length > 0 && this.#hasUntried ? 0.5 : 1;
@@ -92,16 +91,6 @@ const RETRY_AFTER_MS_MAX = 5000;
       settings.token
     ];
     const connectMs = this.#hasUntried ? Math.min(timeoutMs, CONNECT_MS_MAX) : timeoutMs;
-    const database = settings.database.headerFor(endpoint, origin);
-    let isUnchecked = database === UNKNOWN_DATABASE;
-    const onResponse = (response)=>{
-      if (!settings.database.learn(database, response)) return;
-      isUnchecked = false;
-      if (origin) origin.endpoint = undefined;
-    };
-    const noteOpen = ()=>{
-      if (origin && isUnchecked) origin.endpoint ??= endpoint;
-    };
     return new Promise((resolve, reject)=>{
       let silence;
       const onSilent = ()=>{
@@ -109,7 +98,6 @@ const RETRY_AFTER_MS_MAX = 5000;
         this.#router.recordFailure(attempt, failure);
         const hasTarget = this.#hasUntried || settings.endpoints.length === 1 && retries > 0;
         if (this.#race || lacksId || !hasTarget || !hedges.tryTake()) return;
-        noteOpen();
         this.#failed.push(silence = {
           endpoint,
           failure
@@ -130,12 +118,10 @@ const RETRY_AFTER_MS_MAX = 5000;
         deadline,
         signal,
         onSilent,
-        database,
-        onResponse
+        database: settings.database
       };
       const finish = (outcome)=>{
         this.#wasSlow ||= ageMs(sentAt) >= PROXY_PATIENCE_MS;
-        if (outcome instanceof Failure && outcome.details.isOpen && !silence) noteOpen();
         if (silence && !this.#answer) this.#failed = this.#failed.filter((other)=>other !== silence);
         this.#record(outcome, attempt, isLeader);
         resolve(outcome instanceof Failure ? outcome : undefined);

@@ -2,8 +2,14 @@
 // The admission of calls: it limits their number, and refuses them once the client closes.
 const { TranDBError, UnavailableError } = require("./errors.js");
 const { Exchange } = require("./exchange.js");
+const { readJson } = require("./response.js");
 const { Semaphore } = require("./semaphore.js");
 const { now } = require("./time.js");
+const DATABASE_PROBE = {
+  method: "GET",
+  path: "/limits",
+  read: readJson
+};
 /** The calls in progress. */ class Sender {
   router;
   settings;
@@ -52,7 +58,34 @@ const { now } = require("./time.js");
     if (this.#calls > 0) await new Promise((resolve)=>this.#onIdle = resolve);
   }
   /** Sends a call until it succeeds, fails for good, runs out of retries or time, or is cancelled. */ exchange(call) {
+    if (call.mayWrite && this.settings.database.mustBeAsked) return this.#learnDatabaseAndExchange(call);
     return new Exchange(this.router, call).run();
+  }
+  async #learnDatabaseAndExchange(call) {
+    const { signal, attemptTimeoutMs, ignoresProgress, priority = "low", timeoutMs = this.settings.timeoutMs } = call;
+    const deadline = now() + timeoutMs;
+    const limits = {
+      signal,
+      timeoutMs,
+      attemptTimeoutMs,
+      ignoresProgress,
+      priority
+    };
+    const probe = await this.exchange({
+      ...DATABASE_PROBE,
+      ...limits
+    });
+    if (probe.failure) return {
+      ...probe,
+      isOpen: false,
+      wasSlow: false,
+      wasSent: false
+    };
+    this.settings.database.wasAsked = true;
+    return await this.exchange({
+      ...call,
+      timeoutMs: deadline - now()
+    });
   }
 }
 function closedError() {

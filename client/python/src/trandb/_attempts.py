@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from ._clock import now
-from ._endpoints import Endpoint
 from ._http import Effect, Failure, Response
 from .errors import Error, UnknownOutcomeError
 
@@ -35,10 +34,6 @@ class Attempts:
     """Whether a response took so long that a proxy may have left a copy at another node."""
     may_be_repeat: bool = False
     """Whether the id is the caller's, so that an earlier call may have used it."""
-    unchecked: Endpoint | None = None
-    """The endpoint of the latest attempt, if that is a write to an unknown database."""
-    origin: Endpoint | None = None
-    """The endpoint at which such a write may have arrived. Only nodes of its cluster may take further copies."""
     outage: Failure | None = None
     """The latest transient failure."""
     wrong_database: Failure | None = None
@@ -56,7 +51,7 @@ class Attempts:
         if failure.is_open or failure.problem:
             self.first_sent_at = min(self.first_sent_at, sent_at)
         if failure.is_open:
-            self.open, self.origin = failure, self.origin or self.unchecked
+            self.open = failure
         if failure.is_wrong_database:
             self.wrong_database = failure
         elif failure.is_transient:

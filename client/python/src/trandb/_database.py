@@ -2,9 +2,7 @@
 
 import re
 
-from ._attempts import Attempts
-from ._endpoints import Endpoint
-from ._http import Effect, Request, Response
+from ._http import Response
 from .errors import InvalidArgumentError
 
 _ID = re.compile("[0-9a-f]{16}")
@@ -17,21 +15,25 @@ class Database:
         if id not in (None, "any") and not _ID.fullmatch(id or ""):
             raise InvalidArgumentError(f"database must be 'any' or the 16 hex digits of its id, not {id!r}")
         self._known = {"id": id} if id else {}
+        self.was_asked = False
+        """Whether the read before a first write has succeeded. A proxy may have dropped its header."""
 
     @property
     def id(self) -> str | None:
         return self._known.get("id")
 
-    def begin_attempt(self, endpoint: Endpoint, request: Request, attempts: Attempts) -> str | None:
-        """Returns the header of the attempt, and records a write that goes to an unknown database."""
-        if (origin := attempts.origin) and str(origin) != str(endpoint):
-            return f"at [{origin.name}]:{origin.port}" if ":" in origin.name else f"at {origin.name}:{origin.port}"
+    @property
+    def header(self) -> str | None:
         id = self.id
-        attempts.unchecked = None if id or request.effect is Effect.READ else endpoint
         return None if id == "any" else id or "?"
 
-    def note_response(self, response: Response, attempts: Attempts) -> None:
+    @property
+    def must_be_asked(self) -> bool:
+        """Whether a read must precede a write. Without the id, two copies of the write could reach two databases."""
+        return not (self._known or self.was_asked)
+
+    def note_response(self, response: Response) -> None:
         id = response.headers.get("trandb-database")
-        # `setdefault` is atomic, so the first id stays even in a race of threads.
-        if id and _ID.fullmatch(id) and self._known.setdefault("id", id) == id:
-            attempts.origin = attempts.unchecked = None
+        if id and _ID.fullmatch(id):
+            # `setdefault` is atomic, so the first id stays even in a race of threads.
+            self._known.setdefault("id", id)

@@ -58,6 +58,7 @@ class Request:
     """Whether it is an acknowledgement or a probe, which no call has asked for."""
     is_hedged: bool = True
     """It is false if each copy would take resources of its own, as when it opens a session."""
+    opens_session: bool = False
     is_stream: bool = False
     is_stale: bool = False
     needs_exact_path: bool = False
@@ -65,6 +66,10 @@ class Request:
     attempt_timeout: float = math.inf
     """The time after which an attempt ends, even while bytes arrive."""
     deadline: float = math.inf
+
+    @property
+    def may_write(self) -> bool:
+        return self.effect is not Effect.READ or self.opens_session
 
 
 class Body(Protocol):

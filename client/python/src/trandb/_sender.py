@@ -34,6 +34,7 @@ _SETTLE_SECONDS = 5.0
 _CLOSE_SECONDS = 10.0
 _UNSETTLED_MAX = 1024
 _LOOKUP = Request("GET", "/cluster", is_auxiliary=True)
+_DATABASE_PROBE = Request("GET", "/limits", is_urgent=True, is_auxiliary=True)
 
 
 class _Dependent(Protocol):
@@ -92,9 +93,8 @@ class Sender:
             raise ClosedError("the client is closed")
 
     async def send(self, request: Request, parse: Callable[[Response], T], subject: UUID | None = None) -> T:
-        """Sends a request without an id of its own. `subject` is the id of the write that the request concerns."""
-        earlier = self._unsettled.get(subject) if subject else None
-        attempts = Attempts(origin=earlier.origin if earlier else None)
+        """Sends a request without an id of its own. An unknown outcome names `subject`."""
+        attempts = Attempts()
         try:
             return await self._send(request, parse, attempts, self.settings.timeout)
         except Failure as last:
@@ -130,7 +130,7 @@ class Sender:
                 self.state.acknowledgements.add(id, home, attempts.receipt)
             return result
         has_outcome = attempts.receipt or last.problem.get("status") not in (None, 400, 401, 403, 421)
-        if home and not attempts.may_arrive_again and has_outcome:
+        if home and attempts.count and not attempts.may_arrive_again and has_outcome:
             self.state.acknowledgements.add(id, home, attempts.receipt)
         # A conflict is the outcome of the id, so it holds for all copies.
         if not attempts.open or last.is_conflict:
@@ -146,11 +146,9 @@ class Sender:
         abort = replace(abort_request(id), is_urgent=True, attempt_timeout=0.4 * timeout)
         outcome: Outcome | None = None
         with suppress(Failure):
-            aborts = Attempts(origin=attempts.origin)
-            outcome = await self._send(abort, lambda response: parse_outcome(response.json()), aborts, timeout)
+            outcome = await self._send(abort, lambda response: parse_outcome(response.json()), Attempts(), timeout)
             if outcome == "committed":
-                copies = Attempts(COPY_AGE_MAX, attempts.first_sent_at, origin=aborts.origin)
-                return await self._send(request, parse, copies, timeout)
+                return await self._send(request, parse, Attempts(COPY_AGE_MAX, attempts.first_sent_at), timeout)
         if outcome == "committed":
             raise attempts.unknown(id, f"the id {id} has committed, but its result is lost, so do not repeat it")
         attempts.check_outcome_kept(id)
@@ -195,10 +193,8 @@ class Sender:
 
     async def read_once(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
         """Sends one copy of a read."""
-        database, attempts = self.settings.database, Attempts()
-        header = database.begin_attempt(endpoint, request, attempts)
-        response = await self.runtime.network.exchange(endpoint, request, deadline, header)
-        database.note_response(response, attempts)
+        response = await self.runtime.network.exchange(endpoint, request, deadline, self.settings.database.header)
+        self.settings.database.note_response(response)
         return response
 
     def leave(self, endpoint: Endpoint, address: object) -> None:
@@ -208,11 +204,10 @@ class Sender:
 
     async def _send(self, request: Request, parse: Callable[[Response], T], attempts: Attempts, timeout: float) -> T:
         async def attempt(endpoint: Endpoint, deadline: Deadline) -> T:
-            header = self.settings.database.begin_attempt(endpoint, request, attempts)
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
-            response = await state.runtime.network.exchange(endpoint, request, deadline, header)
-            self.settings.database.note_response(response, attempts)
+            response = await state.runtime.network.exchange(endpoint, request, deadline, database.header)
+            database.note_response(response)
             attempts.note_response(response)
             try:
                 return interpret(lambda: parse(response))
@@ -220,12 +215,17 @@ class Sender:
                 failure.name_subject(request)
                 raise
 
-        state, deadline = self.state, min(now() + timeout, request.deadline)
+        async def run() -> T:
+            if database.must_be_asked and request.may_write:
+                await self._learn_database(request.attempt_timeout, deadline - now())
+            return await call.run(self._find_leader(request))
+
+        state, database, deadline = self.state, self.settings.database, min(now() + timeout, request.deadline)
         router = self._stale_router if request.is_stale else self.router
         connections = state.stale_connections if request.is_stale else state.connections
         call = Call(self.settings, state.runtime, router, request, attempt, attempts, deadline)
         if request.is_urgent:
-            return await call.run(self._find_leader(request))
+            return await run()
         self.check_open()
         ticket = object()
         try:
@@ -234,13 +234,26 @@ class Sender:
                 if not await connections.take(ticket, 0.8 * timeout):
                     message = f"all {self.settings.max_connections} connections of the client stayed in use"
                     raise Failure(message, is_open=False, is_transient=True)
-                return await call.run(self._find_leader(request))
+                return await run()
             finally:
                 connections.leave(ticket)
         except BaseException:
             # A signal handler may have raised in the first `leave`.
             connections.leave(ticket)
             raise
+
+    async def _learn_database(self, attempt_timeout: float, timeout: float) -> None:
+        """Makes the read before a first write. Its attempts are recorded apart, since none of them can write."""
+        probe, attempts = replace(_DATABASE_PROBE, attempt_timeout=attempt_timeout), Attempts()
+        try:
+            await self._send(probe, Response.json, attempts, timeout)
+        except Failure as last:
+            failure = attempts.explain(last)
+        else:
+            self.settings.database.was_asked = True
+            return
+        failure.args = (f"{failure}{attempts.describe(failure)}",)
+        raise failure
 
     def _find_leader(self, request: Request) -> Endpoint | None:
         """Returns the leader of the request's shard, if it is known. Starts a background lookup when one is due."""

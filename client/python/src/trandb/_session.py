@@ -34,7 +34,8 @@ class AsyncSession(AsyncHolding):
 
         options = {"ttl": ttl, "partition": partition} if partition else {"ttl": ttl}
         # It is retried like a read: a session whose response was lost has no keys, and expires.
-        session = await sender.send(post_json("/sessions", options, is_hedged=False), parse)
+        request = replace(post_json("/sessions", options, is_hedged=False), opens_session=True)
+        session = await sender.send(request, parse)
         if keep_alive:
             await session._keep_alive()
         return session

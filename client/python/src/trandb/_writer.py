@@ -287,9 +287,8 @@ class AsyncWriter(AsyncReader):
         def parse(response: Response) -> Outcome | None:
             return None if response.has_code("transaction_not_found") else parse_outcome(response.json())
 
-        used = to_uuid(id)
-        outcome = await self._sender.send(Request("GET", f"/transactions/{used}"), parse, used)
-        self._sender.check_outcome(used, outcome)
+        outcome = await self._sender.send(Request("GET", f"/transactions/{to_uuid(id)}"), parse)
+        self._sender.check_outcome(to_uuid(id), outcome)
         return outcome
 
     async def abort(self, id: UUID | str) -> Outcome:
