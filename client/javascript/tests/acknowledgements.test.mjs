@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ConflictError, newId } from "trandb";
 import { WRAP_TRANSPORT } from "../dist/commonjs/transport_choice.js";
-import { eventually, intercept, loseResponse, open, runModule, start, stopTime, times } from "./support.mjs";
+import { eventually, intercept, loseResponse, open, runModule, start, stopTime, STUBBED, times } from "./support.mjs";
 
 /** An eighth of 5 MiB keeps about 5,500 outcomes of puts, or 1,700 others. */
 const SMALL = ["--memory-limit", "5MiB"];
@@ -99,7 +99,7 @@ describe("the choice of acknowledgements", () => {
       return { response: Promise.resolve(response), cancel() {} };
     };
     const advance = stopTime(t);
-    const client = open(t, "db.invalid:1", { [WRAP_TRANSPORT]: (transport) => ({ ...transport, send }) });
+    const client = open(t, "db.invalid:1", { ...STUBBED, [WRAP_TRANSPORT]: (transport) => ({ ...transport, send }) });
     /** Returns the batches that `rounds` of 50 ms with `count` puts each have caused. */
     const flow = async (rounds, count) => {
       for (let round = 0; round < rounds; round++) {

@@ -17,7 +17,7 @@ LONG = 1000
 def test_a_session_names_its_partition(server):
     network = Network()
     with server.client(**PATIENT, transport=network) as db, db.session(LONG, partition="tenant/7/"):
-        assert json.loads(network.requests[0].content) == {"ttl": LONG, "partition": "tenant/7/"}
+        assert json.loads(network.requests[1].content) == {"ttl": LONG, "partition": "tenant/7/"}
 
 
 def test_a_session_takes_its_keys_along(db, rival):
