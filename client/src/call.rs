@@ -6,21 +6,21 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use http::{Method, Request};
 use tokio::time::{Instant, sleep};
-use trandb_common::{ErrorCode, Outcome};
+use trandb_common::{ErrorCode, Outcome, wire::Limits};
 
 use crate::{
-    Client, Endpoint, Error, RetryPolicy,
+    Endpoint, Error, RetryPolicy,
     attempt::Attempt,
     balancer::Balancer,
     clock::Moment,
-    database::{Condition, wrong_database},
+    database::{Condition, Database, wrong_database},
     effect::Effect,
     error::{Kind, is_endpoint_failure},
     failures::Failures,
-    request::Unhedged,
+    request::{Unhedged, read_request},
     response::{self, AttemptError},
     retry::Delays,
     sender::Sender,
@@ -46,7 +46,8 @@ pub(crate) struct AttemptLimit(pub(crate) Duration);
 /// The rules of a call, and the record of its attempts.
 pub(crate) struct Call<'a> {
     sender: &'a Arc<Sender>,
-    client: &'a Client,
+    database: &'a Database,
+    pub(crate) accepts_partial: bool,
     request: &'a Request<Bytes>,
     effect: Effect,
     deadline: Instant,
@@ -76,11 +77,16 @@ pub(crate) struct Call<'a> {
 type Ended<A> = (Attempt, Result<A, AttemptError>);
 
 impl<'a> Call<'a> {
-    pub(crate) fn new(client: &'a Client, effect: Effect, request: &'a Request<Bytes>) -> Self {
-        let sender = &client.sender;
+    pub(crate) fn new(
+        sender: &'a Arc<Sender>,
+        database: &'a Database,
+        effect: Effect,
+        request: &'a Request<Bytes>,
+    ) -> Self {
         Self {
             sender,
-            client,
+            database,
+            accepts_partial: false,
             request,
             effect,
             deadline: Instant::now() + sender.timeout,
@@ -124,12 +130,9 @@ impl<'a> Call<'a> {
         read: impl Fn(&http::Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let (sender, request, read) = (self.sender, self.request, &read);
-        let (database, effect) = (&self.client.database, self.effect);
-        if effect == Effect::IdempotentWrite
-            && !self.is_sent_once
-            && let Some(read) = self.client.read_database(self.deadline)
-        {
-            read.await?;
+        let (database, effect) = (self.database, self.effect);
+        if effect == Effect::IdempotentWrite && !self.is_sent_once && database.must_ask() {
+            self.read_database().await?;
         }
         self.run(|attempt| async move {
             let mut response = sender.attempt(&attempt, request.clone()).await?;
@@ -150,6 +153,18 @@ impl<'a> Call<'a> {
             read(&response).map_err(|it| response::blame_cut(it, &response, &attempt))
         })
         .await
+    }
+
+    /// Learns the database's id by a call of its own, within the time of this call.
+    fn read_database(&self) -> BoxFuture<'a, Result<(), Error>> {
+        let (sender, database, deadline) = (self.sender, self.database, self.deadline);
+        Box::pin(async move {
+            let request = read_request(Method::GET, "/limits")?;
+            let call = Call::new(sender, database, Effect::Read, &request).until(deadline);
+            call.send(response::parse_json::<Limits>).await?;
+            database.record_asked();
+            Ok(())
+        })
     }
 
     /// Makes attempts with `perform` until one succeeds, or the call must fail.
@@ -229,8 +244,8 @@ impl<'a> Call<'a> {
             attempt.standstill = attempt.standstill.min(*limit);
         }
         attempt.follows_open = self.open.is_some();
-        attempt.accepts_partial = self.client.accepts_partial;
-        attempt.database = self.client.database.condition();
+        attempt.accepts_partial = self.accepts_partial;
+        attempt.database = self.database.condition();
         attempt
     }
 

@@ -200,7 +200,7 @@ impl Client {
         let effect = Effect::IdempotentWrite;
         let request = admin_request(&recovery_target(dead, shards))?;
         // Sent once: the response to a second request would not show what the first one did.
-        Call::new(self, effect, &request)
+        self.call(effect, &request)
             .once(RECOVER_TIMEOUT_MIN)
             .send(response::parse_json)
             .await
@@ -215,7 +215,7 @@ impl Client {
         shards: &[u16],
     ) -> Result<RecoveryPlan, Error> {
         let request = read_request(Method::GET, &recovery_target(dead, shards))?;
-        Call::new(self, Effect::Read, &request)
+        self.call(Effect::Read, &request)
             .once(RECOVER_TIMEOUT_MIN)
             .send(response::parse_json)
             .await
@@ -235,9 +235,27 @@ impl Client {
     /// that responds takes its place. No endpoint is tried twice.
     pub async fn is_ready(&self) -> Result<bool, Error> {
         let request = read_request(Method::GET, "/readyz")?;
-        let mut call = Call::new(self, Effect::Read, &request);
+        let mut call = self.call(Effect::Read, &request);
         call.retry = RetryPolicy::none();
         call.send(response::parse_ready).await
+    }
+
+    /// Makes this clone accept any database, unless the [builder](crate::ClientBuilder::database) has named one.
+    /// It serves programs that notice a replaced database themselves.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn across_databases(mut self) -> Self {
+        if let Database::Learned(_) = self.database {
+            self.database = Database::Any;
+        }
+        self
+    }
+
+    /// Prepares the call that sends `request`.
+    pub(crate) fn call<'a>(&'a self, effect: Effect, request: &'a Request<Bytes>) -> Call<'a> {
+        let mut call = Call::new(&self.sender, &self.database, effect, request);
+        call.accepts_partial = self.accepts_partial;
+        call
     }
 
     /// Sends `request`. `key` is the key it concerns, if there is exactly one.
@@ -249,10 +267,7 @@ impl Client {
         read: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         let key = key.map(Key::as_str);
-        Call::new(self, effect, &request)
-            .for_key(key)
-            .send(read)
-            .await
+        self.call(effect, &request).for_key(key).send(read).await
     }
 
     /// Sends `GET target`, which concerns one key or the keys with a prefix. If one shard has all keys of a prefix, it

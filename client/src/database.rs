@@ -9,14 +9,10 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use futures_util::future::BoxFuture;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use tokio::time::Instant;
-use trandb_common::{ErrorCode, Problem, wire::Limits};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use trandb_common::{ErrorCode, Problem};
 
-use crate::{
-    Client, Error, call::Call, effect::Effect, error::Kind, request::read_request, response,
-};
+use crate::{Error, error::Kind};
 
 const HEADER: HeaderName = HeaderName::from_static("trandb-database");
 
@@ -69,6 +65,19 @@ impl Database {
         }
     }
 
+    /// Returns whether the client has to ask for the id, before it sends a write that it may repeat.
+    pub(crate) fn must_ask(&self) -> bool {
+        matches!(self, Self::Learned(known)
+            if known.id.get().is_none() && !known.has_asked.load(Ordering::Relaxed))
+    }
+
+    /// Records that a request for the id has succeeded.
+    pub(crate) fn record_asked(&self) {
+        if let Self::Learned(known) = self {
+            known.has_asked.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Keeps the id in the headers of a response, if it is the first one. Returns `false` if it differs from the first.
     pub(crate) fn learn(&self, headers: &HeaderMap) -> bool {
         let (Self::Learned(known), Some(id)) = (self, headers.get(HEADER).filter(|it| is_id(it)))
@@ -112,37 +121,4 @@ pub(crate) fn wrong_database() -> Kind {
         belong to several databases. Correct the endpoints and create a new client, or allow any database.";
     let problem = Problem::new(ErrorCode::WrongDatabase, detail);
     Kind::Problem(problem.into(), Box::default())
-}
-
-impl Client {
-    /// Returns the read by which the client learns the id before `deadline`, or `None` if it needs no such read.
-    pub(crate) fn read_database(
-        &self,
-        deadline: Instant,
-    ) -> Option<BoxFuture<'_, Result<(), Error>>> {
-        let Database::Learned(known) = &self.database else {
-            return None;
-        };
-        if known.id.get().is_some() || known.has_asked.load(Ordering::Relaxed) {
-            return None;
-        }
-        Some(Box::pin(async move {
-            let request = read_request(Method::GET, "/limits")?;
-            let call = Call::new(self, Effect::Read, &request).until(deadline);
-            call.send(response::parse_json::<Limits>).await?;
-            known.has_asked.store(true, Ordering::Relaxed);
-            Ok(())
-        }))
-    }
-
-    /// Makes this clone accept any database, unless the [builder](crate::ClientBuilder::database) has named one.
-    /// It serves programs that notice a replaced database themselves.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn across_databases(mut self) -> Self {
-        if let Database::Learned(_) = self.database {
-            self.database = Database::Any;
-        }
-        self
-    }
 }

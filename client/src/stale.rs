@@ -12,7 +12,6 @@ use trandb_common::{limits::LIST_LIMIT_MAX, path};
 use crate::{
     Client, Entry, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, List, ListPage, ListedKey,
     RangeEntry, RangePage, Ttl,
-    call::Call,
     effect::Effect,
     key_batch::{first_batch, parse_batch},
     list::{VALUES, stream_pages},
@@ -186,7 +185,7 @@ impl StaleReader {
                 age: response::parse_header(response.headers(), AGE).map(Duration::from_millis),
             })
         };
-        let mut call = Call::new(&self.client, Effect::Read, &request);
+        let mut call = self.client.call(Effect::Read, &request);
         call.endpoints = &self.client.sender.stale_endpoints;
         call.send(read).await
     }

@@ -19,7 +19,7 @@ use trandb_common::{
 use super::subject::name_subject;
 use crate::{
     Check, Client, Entry, Error, InvalidKey, Key, RangePage, TransactionStatus,
-    call::{Call, FollowsOpenAttempt},
+    call::FollowsOpenAttempt,
     effect::Effect,
     error::Kind,
     request::{build_request, parse_keys},
@@ -430,7 +430,7 @@ impl Client {
         }
         let request = Request::post(format!("/transactions/{id}/abort")).extension(age.clone());
         let request = build_request(request, Bytes::new())?;
-        let call = Call::new(self, Effect::IdempotentWrite, &request);
+        let call = self.call(Effect::IdempotentWrite, &request);
         let sent = call.until(deadline).send(response::parse_abort);
         sent.await.map_err(|error| error.with_transaction(id))
     }
@@ -455,7 +455,7 @@ impl Client {
                 Err(Error::aborted(id, error).with_subject_of(request.uri()))
             }
             Ok(TransactionStatus::Committed) => {
-                let call = Call::new(self, Effect::IdempotentWrite, &request);
+                let call = self.call(Effect::IdempotentWrite, &request);
                 let again = call.until(deadline).send(read);
                 again.await.map_err(|_| error.with_transaction(id))
             }

@@ -20,9 +20,7 @@ use trandb_common::path;
 
 use self::connection::Connection;
 pub use self::full::{FullWatch, FullWatchEvent};
-use crate::{
-    Change, Client, Error, call::Call, effect::Effect, error::may_retry, request::read_request,
-};
+use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::read_request};
 
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -169,7 +167,7 @@ impl Watch {
         let target = format!("/watch?{}{start}", self.selection);
         let request = read_request(http::Method::GET, &target)?;
         let open = |attempt| Connection::open(client, attempt, request.clone(), is_initial);
-        let (connection, ready) = Call::new(client, Effect::Read, &request).run(open).await?;
+        let (connection, ready) = client.call(Effect::Read, &request).run(open).await?;
         self.cursor = Some(ready.id.unwrap_or_default());
         Ok((connection, ready.data))
     }

@@ -24,7 +24,7 @@ fn two(script: &Script, settings: impl FnOnce(ClientBuilder) -> ClientBuilder) -
 
 fn limits(headers: &[&str]) -> Step {
     let limits = serde_json::to_string(&Limits::new(1, 1, 1)).expect("JSON");
-    respond(200, headers, &limits)
+    respond(200, headers, limits)
 }
 
 fn fixed(script: &Script) -> Client {

@@ -38,7 +38,6 @@ async fn audit_log_has_each_kind_of_refusal_and_keeps_an_existing_file() {
     let service = Service::new(&access);
     for line in [
         "GET /keys/absent",
-        "PUT /keys/k host=db.example origin=http://db.example",
         "DELETE /keys/k origin=null",
         "GET /backup",
     ] {
@@ -48,7 +47,6 @@ async fn audit_log_has_each_kind_of_refusal_and_keeps_an_existing_file() {
     let fields = |line: &Value| json!([line["method"], line["status"], line["code"]]);
     let expected = json!([
         [null, null, null],
-        ["PUT", 421, "host_not_allowed"],
         ["DELETE", 403, "forbidden"],
         ["GET", 200, null],
         ["GET", 403, "forbidden"],

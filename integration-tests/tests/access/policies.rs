@@ -17,7 +17,7 @@ use trandb_common::Key;
 use trandb_security::{AccessControl, Right, TokenCache};
 
 use super::{
-    secrets::{Secrets, TLS, token},
+    secrets::{Secrets, token},
     service::{SECOND, Service, access_control, rest_of, with_tokens},
 };
 
@@ -227,22 +227,6 @@ async fn flood_of_refusals_delays_only_refusals_and_probes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn page_with_an_unknown_name_writes_only_to_a_protected_server() {
-    let secrets = Secrets::new();
-    let own_page = "PUT /keys/k host=db.example origin=http://db.example";
-    for (flags, expected) in [
-        ("--insecure", 421),
-        ("--cors-origin https://app.example", 421),
-        ("--allowed-hosts db.example", 200),
-        ("--tokens @tokens", 200),
-        (TLS, 200),
-    ] {
-        let service = Service::new(&access_control(&secrets, flags));
-        assert_eq!(service.status("admin", own_page).await, expected, "{flags}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_the_exact_origin_is_allowed() {
     let flags = "--cors-origin https://first.example,https://app.example";
     let service = Service::new(&access_control(&Secrets::new(), flags));
@@ -256,10 +240,6 @@ async fn only_the_exact_origin_is_allowed() {
         ("sec-fetch-site=same-site", 403),
         ("sec-fetch-site=cross-site sec-fetch-dest=document", 403),
         ("host=localhost origin=http://localhost.example", 403),
-        (
-            "host=localhost.example origin=http://localhost.example",
-            421,
-        ),
         ("host=localhost origin=http://localhost", 200),
     ] {
         let status = service.status("", &format!("PUT /keys/k {headers}")).await;

@@ -23,7 +23,12 @@ fn first_line(format: &str, to_terminal: bool) -> String {
     let pty = openpty(None, None).expect("a terminal");
     let mut command = command_without_trandb_variables(&profile_dir().join("trandb-server"));
     command
-        .args(["--listen", "127.0.0.1:0", "--log-format", format])
+        .args([
+            "--in-memory",
+            "--listen=127.0.0.1:0",
+            "--log-format",
+            format,
+        ])
         .stderr(if to_terminal {
             Stdio::from(pty.slave)
         } else {
@@ -70,7 +75,8 @@ async fn broken_connection_is_a_debug_line() {
 
 #[tokio::test]
 async fn connection_limit_follows_the_hard_limit_of_files() {
-    const SCRIPT: &str = r#"ulimit -S -n 64; ulimit -H -n 256; exec "$0" --listen 127.0.0.1:0"#;
+    const SCRIPT: &str =
+        r#"ulimit -S -n 64; ulimit -H -n 256; exec "$0" --in-memory --listen 127.0.0.1:0"#;
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut command = command_without_trandb_variables(Path::new("sh"));
     command
