@@ -158,7 +158,7 @@ mod tests {
 
     fn client() -> Client {
         let both = Client::builder().endpoint("http://a").endpoint("http://b");
-        both.transport(Server).build().unwrap()
+        both.database("any").transport(Server).build().unwrap()
     }
 
     /// The suspend meets the connection of the second copy, or the delay before the third.

@@ -114,12 +114,16 @@ impl ProcessCluster {
         let mut cluster = Self::new(count, |_| {
             flags.iter().map(|flag| (*flag).to_owned()).collect()
         });
-        cluster.folder = Some(tempfile::tempdir().expect("a folder"));
-        for number in 0..count {
-            let flag = format!("--data-dir={}", cluster.directory(number).display());
-            cluster.members[number].flags.push(flag);
-        }
+        cluster.add_directories();
         cluster
+    }
+
+    fn add_directories(&mut self) {
+        self.folder = Some(tempfile::tempdir().expect("a folder"));
+        for number in 0..self.members.len() {
+            let flag = format!("--data-dir={}", self.directory(number).display());
+            self.members[number].flags.push(flag);
+        }
     }
 
     /// The data directory of a node.
@@ -308,11 +312,29 @@ impl ProcessCluster {
 
     /// Starts a node.
     pub fn start_node(&mut self, number: usize) {
+        if self.members.len() == 1 {
+            self.run_single_server();
+        }
         let process = match &self.binary {
             Some(binary) => ServerProcess::start_binary(binary, &self.flags(number)),
             None => ServerProcess::start(&self.flags(number)),
         };
         self.members[number].process = Some(process);
+    }
+
+    /// Gives the only node the directory of a single server, which it needs to found a cluster, unless it has one.
+    fn run_single_server(&mut self) {
+        if self.folder.is_none() {
+            self.add_directories();
+        }
+        let directory = self.directory(0);
+        if directory.exists() {
+            return;
+        }
+        let flags = self.flags(0).join("=");
+        let shards = flags.split('=').skip_while(|it| *it != "--shards").nth(1);
+        let directory = format!("--data-dir={}", directory.display());
+        ServerProcess::start(&[&directory, "--shards", shards.unwrap_or("1")]);
     }
 
     /// Kills a node with SIGKILL.

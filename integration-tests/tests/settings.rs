@@ -7,7 +7,7 @@ use trandb_config::CommandLine;
 use trandb_security::Secret;
 
 /// Plain values. Each setting must accept at least one of them.
-const VALUES: [&str; 17] = [
+const VALUES: [&str; 18] = [
     "false",
     "true",
     "3",
@@ -19,6 +19,7 @@ const VALUES: [&str; 17] = [
     "http://db.example",
     "http://db.example/v1/traces",
     "never",
+    "any",
     "auto",
     "warn",
     "key=value",

@@ -90,7 +90,10 @@ async fn contradicting_flags_name_the_remedy() {
     for (flags, remedy) in [
         (&["--testing-faults", "cut=1%"][..], "needs --testing"),
         (&["--load", "x", "--data-dir", folder], "trandb import"),
-        (&["--load", "x", "--join", "127.0.0.1:1"], "trandb import"),
+        (
+            &["--load=x", "--name=n", "--advertise=n:1", "--join=n:2"],
+            "trandb import",
+        ),
         (&["--load", folder], "Is a directory"),
     ] {
         let exited = run_to_exit(&[flags, &["--listen", "127.0.0.1:0"]].concat(), &[]).await;

@@ -153,7 +153,7 @@ async fn client_asks_once_even_if_the_id_is_missing() {
 async fn concurrent_first_read_returns_nothing_of_another_database() {
     let late = response(200, &[ETAG, TELLS_OTHER_ID], "other");
     let late = Step::DelayedResponse(Duration::from_millis(10), late);
-    let script = Script::new([late, respond(200, &[ETAG, TELLS_ID], "own")]);
+    let script = Script::new([late, respond(200, &[ETAG, TELLS_ID], "own"), refused()]);
     let client = two(&script, |builder| builder);
     let (first, second) = tokio::join!(biased; client.get("k"), client.get("k"));
     assert!(first.expect_err("another database").is_wrong_database());

@@ -35,6 +35,10 @@ mod memory {
                     database.serve(key, &request)
                 }
                 None if target == "/transactions" => database.commit(request.body()),
+                None if target == "/limits" => {
+                    let limits = serde_json::to_vec(&wire::Limits::new(0, 0, 0));
+                    Response::new(limits.expect("JSON").into())
+                }
                 None => database.list(request.uri().query().unwrap_or("")),
             })
         }

@@ -65,7 +65,7 @@ async fn requests_match_the_api_contract() {
     client.put("empty", "").if_absent().await.expect("written");
     let requests = server.requests();
     let head = format!(
-        "PUT /keys/a%2Fb HTTP/1.1\r\ncontent-type: application/octet-stream\r\ntrandb-database: ?\r\n\
+        "PUT /keys/a%2Fb HTTP/1.1\r\ncontent-type: application/octet-stream\r\n\
          content-length: 3\r\naccept: */*\r\nuser-agent: trandb-client/{}\r\nhost: {}\r\n\r\nAda",
         env!("CARGO_PKG_VERSION"),
         server.address

@@ -143,8 +143,7 @@ async fn put_sends_bytes_and_returns_version() {
         (&Method::PUT, &Bytes::from_static(b"\0\xff"))
     );
     assert_eq!(sent.headers()["content-type"], "application/octet-stream");
-    assert_eq!(sent.headers()["trandb-database"], "?");
-    assert_eq!(sent.headers().len(), 2, "{:?}", sent.headers());
+    assert_eq!(sent.headers().len(), 1, "{:?}", sent.headers());
 }
 
 #[tokio::test]

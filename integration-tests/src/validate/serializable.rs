@@ -105,7 +105,7 @@ mod tests {
     fn legal_runs_without_transactions_are_serializable() {
         let workload = workloads::by_name("hot-key");
         let mut noticed = 0;
-        for seed in (1..=5).map(Seed) {
+        for seed in (1..=10).map(Seed) {
             let mut run = run_simulated(&Scenario::for_workload(workload, seed));
             assert!(validate(&run).is_ok());
             assert!(is_strictly_serializable(&run), "seed {seed}");
@@ -114,6 +114,6 @@ mod tests {
             // The reads have lost their writes. A run without successful reads stays legal.
             noticed += usize::from(!is_strictly_serializable(&run));
         }
-        assert!(noticed >= 3, "{noticed}");
+        assert!(noticed >= 5, "{noticed}");
     }
 }
