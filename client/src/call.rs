@@ -44,6 +44,7 @@ pub(crate) struct FollowsOpenAttempt;
 pub(crate) struct AttemptLimit(pub(crate) Duration);
 
 /// The rules of a call, and the record of its attempts.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent rules")]
 pub(crate) struct Call<'a> {
     sender: &'a Arc<Sender>,
     database: &'a Database,

@@ -146,9 +146,8 @@ fn check_write(attempts: &[AttemptResult], result: &CallResult) {
     for attempt in before {
         let again = match attempt {
             AttemptResult::NotSent => true,
-            AttemptResult::Response(response) => {
-                read_claims(response).is_some_and(|p| p.not_committed && p.retryable)
-            }
+            AttemptResult::Response(response) => read_claims(response)
+                .is_some_and(|p| p.not_committed && (p.retryable || p.is_of_other_database)),
             AttemptResult::Nothing => false,
         };
         assert!(again, "a write was retried after {attempt:?}");
@@ -209,6 +208,8 @@ fn check_read(call: Call, attempts: &[AttemptResult], result: &CallResult) {
 struct ProblemClaims {
     not_committed: bool,
     retryable: bool,
+    /// Another endpoint may have the right database.
+    is_of_other_database: bool,
 }
 
 /// Parses a problem without TranDB's code. Returns `None` unless it is complete and consistent.
@@ -230,6 +231,7 @@ fn read_claims(response: &Response<Bytes>) -> Option<ProblemClaims> {
     whole.then_some(ProblemClaims {
         not_committed: json.get("outcome")?.as_str()? == "not_committed",
         retryable: json.get("retryable")?.as_bool()?,
+        is_of_other_database: json["code"] == "wrong_database",
     })
 }
 

@@ -43,7 +43,7 @@ fn small_values(limit: Limit) -> RangeInclusive<usize> {
         Limit::PageBytes => 150..=500,
         // So do the values of ten keys, and the smallest page.
         Limit::ReadBytes => 240..=300,
-        Limit::Attempts => 10..=40,
+        Limit::Attempts => 10..=20,
         Limit::OutlinedValueBytes | Limit::OwnReadAheadBytes | Limit::SmallReplyBytes => 0..=5,
         // So do all failed checks of a transaction.
         Limit::RetainedResultBytes => 900..=1_000,

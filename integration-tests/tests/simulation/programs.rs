@@ -60,6 +60,15 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
             "/watch/tickets ttl",
         ],
     ),
+    ("client::databases", &["error wrong_database"]),
+    (
+        "client::copies::loading",
+        &[
+            "GET /count trandb-partial",
+            "HEAD /keys/{} trandb-partial",
+            "POST /transactions trandb-partial",
+        ],
+    ),
     ("cluster", &["error member_not_found", "GET /cluster probe"]),
 ];
 

@@ -20,7 +20,7 @@ const STDIN: &str = "/dev/stdin";
 pub(crate) struct CredentialFlags {
     /// Token for the server; prefer the variable, since other users can see arguments
     ///
-    /// Without a token and without another --endpoint, TRANDB_ADMIN_TOKEN or TRANDB_ADMIN_TOKEN_FILE counts. So the
+    /// Without a token and without another --endpoint, `TRANDB_ADMIN_TOKEN` or `TRANDB_ADMIN_TOKEN_FILE` counts. So the
     /// command works in the server's container.
     #[arg(long, global = true, env = "TRANDB_TOKEN", hide_env_values = true, value_parser = trandb_settings::trimmed())]
     token: Option<String>,

@@ -60,6 +60,10 @@ async fn assert_is_loading(server: SocketAddr, client: &Client) {
             "{partial:?}"
         );
     }
+    let head = Request::head("/keys/a1");
+    send_request(server, &head).await.assert_status(503);
+    let head = head.header("trandb-partial", "true");
+    send_request(server, &head).await.assert_status(200);
     for read in reads("b") {
         assert!(send_request(server, &read).await.status < 300, "{read:?}");
     }
