@@ -92,6 +92,9 @@ async fn current_names() -> BTreeSet<String> {
         }
     }
     add_fields(&mut names, &openapi["components"]);
+    // The metric of waiting requests appears with the first such request.
+    let write = send_request(cluster.address(0), &Request::delete("/keys/k")).await;
+    write.assert_status(204);
     let folder = tempfile::tempdir().expect("a folder");
     let directory = folder.path().to_str().expect("UTF-8");
     let on_disk = ServerProcess::start(&["--data-dir", directory]);

@@ -124,7 +124,7 @@ impl Retry {
 
 /// Runs the jobs of `fill_queue.py` that are due. The delayed job and the dead letter must stay.
 async fn run_jobs(address: SocketAddr) {
-    let client = Client::connect(address.to_string()).expect("an endpoint");
+    let client = Client::connect(format!("http://{address}")).expect("an endpoint");
     let mails = client.queue("mails");
     assert_eq!(mails.count().await.expect("counted"), 3);
     let worker = mails.work(|tx, job: String| async move { Ok(tx.add(format!("ran/{job}"), 1)?) });
