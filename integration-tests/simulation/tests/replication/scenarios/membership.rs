@@ -175,9 +175,9 @@ fn new_node_refuses_messages_to_its_predecessor() {
     }
 }
 
-/// The older process must neither disturb the newer one nor serve stale reads.
+/// The newer process must not disturb the older one.
 #[test]
-fn later_node_takes_over_duplicate_name() {
+fn running_node_keeps_its_name() {
     for seed in SEEDS {
         let plan = Plan {
             duplicate_name: Some((3_000, 1)),
@@ -185,8 +185,8 @@ fn later_node_takes_over_duplicate_name() {
             ..Plan::fault_free(seed)
         };
         let outcome = run_without_violation(&plan);
-        assert_eq!(outcome.counts.members, 4, "{:?}", outcome.counts);
-        for host in [2, 3, 4] {
+        assert_eq!(outcome.counts.members, 3, "{:?}", outcome.counts);
+        for host in [1, 2, 3] {
             let last = outcome.last_written[&host];
             let late = Duration::from_millis(7_500);
             assert!(last > late, "host {host} writes until the end: {last:?}");

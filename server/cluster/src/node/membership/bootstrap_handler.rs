@@ -113,6 +113,8 @@ impl BootstrapHandler {
             let addr = map.info(node)?.peer_addr.clone();
             Some(Address { node, addr })
         });
+        // In a copied cluster, the original may run at the address in the map.
+        let owner = groups.addresses.locate(&owner?);
         // The owner may be the joining node itself, which repeats its request.
         let owner = owner.filter(|owner| owner.addr != joining.peer_addr)?;
         let runs =
