@@ -177,13 +177,19 @@ async fn mirror_of_an_incomplete_source_refuses_reads() {
     let story = async {
         sleep(Duration::from_secs(2)).await;
         assert!(!is_loading(&target, "jobs/1").await);
-        source
-            .client()
-            .put("trandb/restore", "{}")
+        for key in ["trandb/restore", "jobs/partial"] {
+            source.client().put(key, "{}").await.expect("written");
+        }
+        let reader = target.client_without_retries();
+        while !reader
+            .accepting_partial()
+            .get("jobs/partial")
             .await
-            .expect("written");
-        sleep(Duration::from_secs(5)).await;
-        assert!(is_loading(&target, "jobs/1").await);
+            .is_ok_and(|it| it.is_some())
+        {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert!(is_loading(&target, "jobs/partial").await);
     };
     tokio::select! {
         ended = mirror.run(&|_| {}, pending()) => panic!("{ended:?}"),
