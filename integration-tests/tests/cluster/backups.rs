@@ -13,7 +13,7 @@ use trandb_integration_tests::{
     cluster::ProcessCluster,
     eventually,
     process::{ProcessOutput, ServerProcess, run_cli},
-    raw_http::Request,
+    raw_http::{Request, send_request},
 };
 
 use super::availability::send_until_available;
@@ -135,7 +135,11 @@ async fn interrupted_restore_resumes() {
         "{}",
         piped.stderr
     );
-    assert!((1..200).contains(&export(target).lines().count()));
+    let count = Request::get("/count?prefix=k/");
+    send_request(target, &count).await.assert_status(503);
+    let count = send_request(target, &count.header("trandb-partial", "true")).await;
+    let count: serde_json::Value = serde_json::from_slice(&count.body).expect("JSON");
+    assert!((1..200).contains(&count["count"].as_u64().expect("a count")));
     cli(target, &["put", "k/0", "early"], 4);
     cli(target, &["restore", whole], 0);
     assert_eq!(export(target), export(source));
