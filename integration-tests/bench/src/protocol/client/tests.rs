@@ -44,7 +44,18 @@ fn record(server: &Server, call: &dyn Fn(SocketAddr)) -> String {
     });
     call(proxy);
     let requests = String::from_utf8(recorded.try_iter().flatten().collect()).unwrap();
+    let requests = with_known_database(&requests);
     mask_random_parts(&requests.replace(&proxy.to_string(), "127.0.0.1:8080"))
+}
+
+/// Removes the step by which a client learns its database's id, once. The generator learns it from its first call.
+fn with_known_database(requests: &str) -> String {
+    const HEADER: &str = "atabase: ";
+    let id = &requests.rsplit_once(HEADER).unwrap().1[..16];
+    match requests.strip_prefix("GET /limits") {
+        Some(rest) => rest.split_once("\r\n\r\n").unwrap().1.to_owned(),
+        None => requests.replacen(&format!("{HEADER}?"), &format!("{HEADER}{id}"), 1),
+    }
 }
 
 fn relay(mut caller: TcpStream, server: SocketAddr, recorded: mpsc::Sender<Vec<u8>>) {
