@@ -71,6 +71,8 @@ async fn previous_release_upgrades_and_comes_back() {
             for flag in [HOLD, SECRET, PLAIN_PEERS] {
                 set_flag(&mut cluster, number, flag);
             }
+        }
+        for number in 0..3 {
             restart(&mut cluster, number, &writers).await;
             if number == 0 {
                 change_leaders_between_releases(&mut cluster, &writers).await;
