@@ -15,7 +15,7 @@
 //! | 12 | all of release `11a1cf2f` |
 //! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
 //! | 14 | all of release `0156cf43`: successors, addresses that a copy has left behind, numbered processes, checkpoints in health reports, and `WriteOnce` |
-//! | 15 | the refusal of a name whose node still runs |
+//! | 15 | the refusal of a name whose node still runs, and `UnsettledClaims` |
 //!
 //! The requests for a node's traffic and for a recovery's report are sent at every version. An earlier release merely
 //! refuses them.
@@ -72,3 +72,6 @@ pub const WRITE_ONCE: ProtocolVersion = ProtocolVersion(14);
 
 /// The first version in which a joining node learns that the owner of its name still runs.
 pub const NAMES_IN_USE: ProtocolVersion = ProtocolVersion(15);
+
+/// The first version with [`Query::UnsettledClaims`](trandb_engine::Query::UnsettledClaims).
+pub const UNSETTLED_CLAIMS: ProtocolVersion = ProtocolVersion(15);

@@ -9,6 +9,7 @@ use trandb_engine::{Query, QueryReply, ShardId};
 use super::Database;
 use crate::{
     error::Error,
+    protocol::UNSETTLED_CLAIMS,
     shards::{Shards, in_one_layout},
     sync::{Instant, timeout_at},
 };
@@ -32,6 +33,22 @@ impl<S: Shards> Database<S> {
         let mut all = Vec::from_iter(all);
         all.sort_by(|one, other| one.prefix.cmp(&other.prefix));
         Ok(all)
+    }
+
+    /// Reads the claims of one shard, and the claim whose change is pending there.
+    pub(super) async fn unsettled_claims_of(
+        &self,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<(Vec<Claim>, Option<Claim>), Error> {
+        let cluster = self.shards.cluster_admin();
+        if cluster.is_some_and(|it| it.protocol() < UNSETTLED_CLAIMS) {
+            return Ok((self.claims_of(shard, deadline).await?, None));
+        }
+        match (self.shards.query(shard, &Query::UnsettledClaims, deadline)).await? {
+            QueryReply::UnsettledClaims(held, changing) => Ok((held, changing)),
+            _ => Err(Error::ShardUnavailable),
+        }
     }
 
     /// Reads the claims of one shard, as soon as no change is pending there.

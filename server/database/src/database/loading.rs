@@ -183,10 +183,17 @@ impl<S: Shards> Database<S> {
     }
 
     async fn check_at_shard(&self, reads: ReadSet<'_>) -> Result<(), Error> {
-        match reads.any_shard(self.shards.layout()) {
-            Some(shard) => check(&self.renew_view(shard).await?, reads),
-            None => Ok(()),
+        let Some(shard) = reads.any_shard(self.shards.layout()) else {
+            return Ok(());
+        };
+        let checked = check(&self.renew_view(shard, Some(reads)).await?, reads);
+        if checked != Err(Error::LockTimeout) {
+            return checked;
         }
+        // Only the reads that a pending change concerns wait for its decision.
+        let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+        self.claims_of(shard, deadline).await?;
+        check(&self.renew_view(shard, Some(reads)).await?, reads)
     }
 
     /// Returns whether any prefix is loading. The answer may be out of date if the shards are slow.
@@ -222,11 +229,16 @@ impl<S: Shards> Database<S> {
             .shards()
             .filter(|it| self.has_leader(*it));
         if let Some(shard) = available.min_by_key(|it| !self.shards.is_responsible_for(*it)) {
-            let _ = self.renew_view(shard).await;
+            let _ = self.renew_view(shard, None).await;
         }
     }
 
-    async fn renew_view(&self, shard: ShardId) -> Result<Refusals, Error> {
+    /// For the sake of some `reads`, it does not wait for the state of a mirror that they do not touch.
+    async fn renew_view(
+        &self,
+        shard: ShardId,
+        reads: Option<ReadSet<'_>>,
+    ) -> Result<Refusals, Error> {
         let view = &self.load_view;
         let generation = view.state.lock().generation;
         let valid_until = if self.shards.is_replicated() {
@@ -235,21 +247,24 @@ impl<S: Shards> Database<S> {
             u64::MAX
         };
         let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
-        let mut refusals = Refusals::new();
-        for claim in self.claims_of(shard, deadline).await? {
-            if let Err(error) = self.check_claim(&claim).await {
-                refusals.push((claim, error));
-            }
+        let (held, changing) = self.unsettled_claims_of(shard, deadline).await?;
+        let mut refusals = Refusals::from_iter(changing.map(|it| (it, Error::LockTimeout)));
+        for claim in held {
+            let checked = match claim.purpose {
+                ClaimPurpose::Mirror if reads.is_none_or(|it| it.overlaps(&claim)) => {
+                    self.check_mirror(&claim).await
+                }
+                ClaimPurpose::Mirror => Err(Error::ShardUnavailable),
+                _ => Err(Error::Loading),
+            };
+            refusals.extend(checked.err().map(|error| (claim, error)));
         }
         view.replace(generation, &refusals, valid_until);
         Ok(refusals)
     }
 
-    /// Fails if the keys of `claim` are loading, or if that is unknown.
-    async fn check_claim(&self, claim: &Claim) -> Result<(), Error> {
-        if claim.purpose != ClaimPurpose::Mirror {
-            return Err(Error::Loading);
-        }
+    /// Fails if the mirror with this `claim` is loading, or if that is unknown.
+    async fn check_mirror(&self, claim: &Claim) -> Result<(), Error> {
         let key = mirror_key();
         let shard = self.shard_of(&key);
         // The reads of other keys must not wait for an election.

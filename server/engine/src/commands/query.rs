@@ -184,6 +184,8 @@ pub enum Query {
     },
     /// Returns the claims.
     Claims,
+    /// Returns the claims, also while one of them changes.
+    UnsettledClaims,
 }
 
 /// The state of the due keys of a range.
@@ -272,6 +274,8 @@ pub enum QueryReply {
     Measure(PartSize),
     /// The claims, or `None` while a prepared attempt takes or ends one.
     Claims(Option<Vec<Claim>>),
+    /// The claims, and the one that a prepared attempt takes or ends.
+    UnsettledClaims(Vec<Claim>, Option<Claim>),
 }
 
 impl QueryReply {

@@ -36,6 +36,11 @@ impl Claims {
         self.pending.is_none().then(|| self.held.clone())
     }
 
+    /// The claim of the pending change.
+    pub(super) fn changing(&self) -> Option<Claim> {
+        self.pending.as_ref().map(|(_, claim, _)| claim.clone())
+    }
+
     /// The refusal of a plain write of `key`.
     pub(super) fn key_refusal(&self, key: &Key) -> Option<ClaimRefusal> {
         self.held

@@ -171,6 +171,9 @@ impl Shard {
             } => QueryReply::Measure(self.measure(keys, predicates, *now)),
             Query::Folders(query) => QueryReply::List(self.list_folders(query)),
             Query::Claims => QueryReply::Claims(self.claims.settled()),
+            Query::UnsettledClaims => {
+                QueryReply::UnsettledClaims(self.held_claims().to_vec(), self.claims.changing())
+            }
             Query::Views => QueryReply::Views(self.describe_views()),
             Query::ConfirmRanges {
                 covered,

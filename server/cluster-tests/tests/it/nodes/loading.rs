@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use trandb_common::{
     TransactionOps,
     claim::{Claim, ClaimAction, ClaimPurpose},
     predicate::Predicates,
 };
 use trandb_database::{Error, ReadSet, transactions::TransactionSpec};
-use trandb_engine::ValidTransaction;
+use trandb_engine::{ShardId, ValidTransaction};
 
 use super::{
     cluster::{Cluster, SHARD, key, throughout},
@@ -19,16 +19,22 @@ use super::{
 
 const CLAIMED: Option<ReadSet<'_>> = Some(ReadSet::Prefix("a/1"));
 
-async fn change_claim(database: &NodeDatabase, action: ClaimAction) {
+fn claim_change(action: ClaimAction) -> TransactionSpec {
     let mut predicates = Predicates::default();
     predicates.set_claim(Claim::new(1.into(), "a/", ClaimPurpose::Restore), action);
     let body = ValidTransaction::with_predicates(TransactionOps::default(), predicates);
-    let spec = TransactionSpec {
+    TransactionSpec {
         id: None,
         body: body.expect("legal"),
         timeout: Duration::from_secs(5),
-    };
-    database.transact(spec).await.expect("a commit");
+    }
+}
+
+async fn change_claim(database: &NodeDatabase, action: ClaimAction) {
+    database
+        .transact(claim_change(action))
+        .await
+        .expect("a commit");
     if action == ClaimAction::Take {
         database.announce_claim().await;
     }
@@ -75,6 +81,35 @@ async fn node_that_has_missed_the_claim_refuses_too() {
     );
     cluster.network.heal();
     assert_eq!(late.check_loaded(CLAIMED).await, Err(Error::Loading));
+}
+
+/// One of the two shards decides the change, and the other one waits for that decision.
+#[tokio::test(start_paused = true)]
+async fn undecided_claim_holds_up_no_read_beside_it() {
+    for (hung, healthy) in [(0, 1), (1, 0)].map(|(one, other)| (ShardId(one), ShardId(other))) {
+        let cluster = Cluster::new(3).with_shards(2, 1).run().await;
+        let holds = |at, shard| {
+            cluster
+                .router(at)
+                .inspect_replica(shard, |_, _| ())
+                .is_some()
+        };
+        let holder = |shard| (0..3).find(|at| holds(*at, shard)).expect("a replica");
+        let database = cluster.database(holder(healthy)).await;
+        let mut keys = (0..).map(|number| key(&format!("b/{number}")));
+        let beside = [keys
+            .find(|it| database.shard_of(it) == healthy)
+            .expect("a key")];
+        cluster.network.isolate(&[holder(hung)]);
+        let read = async {
+            sleep(Duration::from_millis(200)).await;
+            let checked = database.check_loaded(Some(ReadSet::Keys(&beside)));
+            timeout(Duration::from_millis(100), checked).await
+        };
+        let (taken, read) = tokio::join!(database.transact(claim_change(ClaimAction::Take)), read);
+        assert!(taken.is_err());
+        assert_eq!(read, Ok(Ok(())), "{hung:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
