@@ -130,6 +130,9 @@ pub fn exit_error(
             "a new node has replaced this one: was another server started with --name {name}? If that one is gone, \
              {start_empty}"
         ),
+        ExitReason::NameInUse => anyhow!(
+            "the cluster has a running node {name}: choose another --name. To replace that node, stop it first"
+        ),
         ExitReason::Copy => anyhow!(
             "{name} still runs at its earlier address, so this data directory is a copy, and must not vote \
              too. To move {name}, stop it and copy its directory again. To add a node, use another --name and \

@@ -239,7 +239,7 @@ async fn run_process(host: usize, process: u64, plan: Arc<Plan>, world: Shared) 
 /// Ends the process when its node must exit, and schedules the next start of the host.
 async fn exit_when_told(host: usize, node: &Node, plan: &Plan, world: &Shared) -> turmoil::Result {
     let rejoins = match node.exit_reason().await {
-        ExitReason::Superseded(_) => std::future::pending().await,
+        ExitReason::Superseded(_) | ExitReason::NameInUse => std::future::pending().await,
         ExitReason::Removed => false,
         ExitReason::Rejoin => true,
         reason => return Err(format!("the node must exit: {reason:?}").into()),

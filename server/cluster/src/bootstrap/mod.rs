@@ -202,8 +202,8 @@ pub enum BootstrapResponse {
     WithCheckpoints(Box<BootstrapResponse>, Vec<String>),
     /// To `Recovery`: the receiver's state after that step.
     Report(Box<Report>),
-    /// To `Register`: the owner of the name still runs, at this address. Needs a sender with version 15.
-    NameInUse(String),
+    /// To `Register`: the owner of the name still runs. Needs a sender with version 15.
+    NameInUse,
 }
 
 impl BootstrapResponse {

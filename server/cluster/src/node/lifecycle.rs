@@ -38,6 +38,8 @@ pub enum ExitReason {
     ReplicaFailed(GroupId),
     /// This release does not speak this version of the protocol, which other nodes use.
     UnsupportedProtocol(ProtocolVersion),
+    /// It has no data, and the member with its name still runs.
+    NameInUse,
     /// It has started from a copy of the directory of a node that still runs.
     Copy,
     /// The node has gone on at another address, from a copy of this directory.

@@ -44,10 +44,11 @@ async fn name_is_free_only_once_its_node_no_longer_responds() {
         let (node, new) = (cluster.member(1, owner).node, cluster.add());
         cluster.machines[new].config.info.name = name(owner);
         cluster.start(new);
-        let waits = || cluster.node(new).status().is_none() && cluster.is_ready(owner);
-        throughout(10, "the owner stays", waits).await;
+        assert_eq!(cluster.await_exit(new).await, ExitReason::NameInUse);
+        throughout(5, "the owner stays", || cluster.is_ready(owner)).await;
 
-        cluster.crash(&[owner]);
+        cluster.crash(&[owner, new]);
+        cluster.start(new);
         within(20, "the new node is ready", || cluster.is_ready(new)).await;
         assert_ne!(cluster.member(1, owner).node, node);
     }

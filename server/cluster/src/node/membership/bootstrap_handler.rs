@@ -106,20 +106,20 @@ impl BootstrapHandler {
             .handle_discover(name, abandoned, owner, health)
     }
 
-    /// Returns the address of the member that has the name of `joining`, if that member responds.
-    async fn running_owner(&self, groups: &Groups, joining: &NodeInfo) -> Option<String> {
+    /// Returns whether the member that has the name of `joining` responds.
+    async fn is_name_in_use(&self, groups: &Groups, joining: &NodeInfo) -> bool {
         let owner = groups.map(|map| {
             let node = map.name_owner(&joining.name).filter(|it| !it.removed)?.node;
             let addr = map.info(node)?.peer_addr.clone();
             Some(Address { node, addr })
         });
         // In a copied cluster, the original may run at the address in the map.
-        let owner = groups.addresses.locate(&owner?);
+        let owner = owner.and_then(|owner| groups.addresses.locate(&owner));
         // The owner may be the joining node itself, which repeats its request.
-        let owner = owner.filter(|owner| owner.addr != joining.peer_addr)?;
-        let runs =
-            owner.node == groups.node || self.client.is_settled_at(&owner, &joining.name).await;
-        runs.then_some(owner.addr)
+        let Some(owner) = owner.filter(|owner| owner.addr != joining.peer_addr) else {
+            return false;
+        };
+        owner.node == groups.node || self.client.is_settled_at(&owner, &joining.name).await
     }
 
     async fn register(&self, groups: &Groups, registration: Registration) -> BootstrapResponse {
@@ -133,13 +133,18 @@ impl BootstrapHandler {
         }
         let addr = &registration.info.peer_addr;
         let is_reachable = self.client.is_reachable(registration.incarnation, addr);
-        match join(is_reachable, self.running_owner(groups, &registration.info)).await {
+        match join(
+            is_reachable,
+            self.is_name_in_use(groups, &registration.info),
+        )
+        .await
+        {
             (false, _) => return BootstrapResponse::Unreachable,
-            (_, Some(owner)) if registration.versions.contains(NAMES_IN_USE) => {
-                return BootstrapResponse::NameInUse(owner);
+            (_, true) if registration.versions.contains(NAMES_IN_USE) => {
+                return BootstrapResponse::NameInUse;
             }
-            (_, Some(_)) => return BootstrapResponse::TryAgain,
-            (true, None) => {}
+            (_, true) => return BootstrapResponse::TryAgain,
+            (true, false) => {}
         }
         match (groups.propose_map_change(MapCommand::Register(registration))).await {
             Ok(MapReply::Registered(node)) => BootstrapResponse::Registered {

@@ -35,9 +35,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Time before the first of these log lines.
 const LOG_DELAY: Duration = Duration::from_secs(5);
 
-/// The pause after the cluster has refused a name whose owner still runs.
-const NAME_RETRY_DELAY: Duration = Duration::from_secs(2);
-
 /// Finds the cluster of this node, or bootstraps one.
 pub(crate) struct Joiner {
     pub(crate) config: Config,
@@ -219,13 +216,9 @@ impl Joiner {
                         .request_exit(ExitReason::UnsupportedProtocol(version));
                     return NextStep::Discover;
                 }
-                Some(BootstrapResponse::NameInUse(at)) => {
-                    tracing::warn!(
-                        at,
-                        "a running member has this node's name: choose another --name, or stop that member to \
-                         replace it"
-                    );
-                    sleep(NAME_RETRY_DELAY).await;
+                // A node that waited would take the name at the owner's next restart.
+                Some(BootstrapResponse::NameInUse) => {
+                    self.lifecycle.request_exit(ExitReason::NameInUse);
                     return NextStep::Discover;
                 }
                 response => {
