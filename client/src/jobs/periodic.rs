@@ -6,7 +6,7 @@
 
 use std::{future::pending, time::Duration};
 
-use futures_util::{FutureExt as _, future::select};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::select};
 use trandb_common::mutation::parse_integer;
 
 use super::{
@@ -53,24 +53,33 @@ where
     F: Future<Output = Result<(), JobError>> + Send,
 {
     /// Runs the job until `stop` ends, and then finishes a run. Returns `false` if it had to drop it after `timeout`.
+    /// It also returns `false`, without a stop, if the client's [database is gone](Error::is_wrong_database).
     pub async fn run_until(self, stop: impl Future + Send, timeout: Duration) -> bool {
         let stop = Stop::new(stop);
         stop.limit(self.run(&stop).boxed(), timeout).await
     }
 
-    async fn run(&self, stop: &Stop<'_>) {
+    async fn run(&self, stop: &Stop<'_>) -> bool {
         let mut failures = 0;
         while !stop.has_begun() {
             let end = self.period_start() + self.period.as_secs();
-            let result = catch(self.try_period()).await;
+            let mut is_gone = false;
+            let tried = self.try_period().inspect_err(|error| {
+                is_gone = error.downcast_ref().is_some_and(Error::is_wrong_database);
+            });
+            let result = catch(tried).await;
             failures = if result.is_ok() { 0 } else { failures + 1 };
             let pause_ms = result.unwrap_or_else(|error| {
                 tracing::warn!(%error, "the periodic job {} has failed", self.prefix);
                 pause_ms_after(failures)
             });
+            if is_gone {
+                return false;
+            }
             let left_ms = (1000 * end).saturating_sub(wall_ms());
             stop.pause(pause_ms.min(left_ms)).await;
         }
+        true
     }
 
     fn period_start(&self) -> u64 {

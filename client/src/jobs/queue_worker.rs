@@ -106,7 +106,7 @@ impl Worker<'_> {
     }
 
     /// Runs jobs until `stop` ends, and then finishes the running jobs. Returns `false` if it had to drop a job after
-    /// `timeout`.
+    /// `timeout`. It also returns `false`, without a stop, if the client's [database is gone](Error::is_wrong_database).
     ///
     /// All jobs run in the caller's task. A job that blocks its thread therefore also stops the renewal of the leases.
     pub async fn run_until(self, stop: impl Future + Send, timeout: Duration) -> bool {
@@ -114,19 +114,24 @@ impl Worker<'_> {
         stop.limit(self.run(&stop).boxed(), timeout).await
     }
 
-    async fn run(&self, stop: &Stop<'_>) {
+    async fn run(&self, stop: &Stop<'_>) -> bool {
         let slots = &Semaphore::new(self.concurrency.into());
         let (sender, mut leases) = mpsc::channel(1);
         let leasing = async move {
             while !stop.has_begun() {
                 match self.scan(stop, slots, &sender).await {
                     Ok(next_due) => self.wait_for_change(stop, next_due).await,
+                    Err(error) if error.is_wrong_database() => {
+                        tracing::error!(%error, "the worker of {} ends", self.queue.jobs);
+                        return false;
+                    }
                     Err(error) => {
                         warn!(%error, "the worker of {} will try again", self.queue.jobs);
                         stop.pause(OUTAGE_PAUSE_MS).await;
                     }
                 }
             }
+            true
         };
         let leases = stream::poll_fn(move |context| leases.poll_recv(context));
         let run_job = |job: Job| async move {
@@ -137,7 +142,8 @@ impl Worker<'_> {
             slots.add_permits(1);
         };
         let running = leases.for_each_concurrent(None, run_job).boxed();
-        select(pin!(join(leasing, running)), pin!(self.watch())).await;
+        let (work, watch) = (pin!(join(leasing, running)), pin!(self.watch()));
+        matches!(select(work, watch).await, Either::Left(((true, ()), _)))
     }
 
     /// Leases due jobs, each for a free slot. Returns the time of the next scan.

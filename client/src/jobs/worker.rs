@@ -51,9 +51,9 @@ impl<'a> Stop<'a> {
         let _ = timeout(Duration::from_millis(time_ms), self.0.clone()).await;
     }
 
-    /// Runs `work`, and drops it `limit` after the stop has begun. Returns whether it has ended by itself.
-    pub(super) async fn limit(&self, work: BoxFuture<'_, ()>, limit: Duration) -> bool {
+    /// Runs `work`, and drops it `limit` after the stop has begun. Returns `false` then, or if `work` does.
+    pub(super) async fn limit(&self, work: BoxFuture<'_, bool>, limit: Duration) -> bool {
         let overdue = pin!(self.0.clone().then(|()| sleep(limit)));
-        matches!(select(work, overdue).await, Either::Left(_))
+        matches!(select(work, overdue).await, Either::Left((true, _)))
     }
 }

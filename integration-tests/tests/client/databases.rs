@@ -2,10 +2,11 @@
 
 use std::{future::pending, net::SocketAddr, process::Stdio, time::Duration};
 
+use futures_util::future::join;
 use tokio::time::timeout;
 use trandb_client::{Client, ClientBuilder, Outcome};
 use trandb_integration_tests::{
-    eventually,
+    TEST_TIMEOUT, eventually,
     in_process::LoopbackServer,
     process::{ServerProcess, run_cli},
     raw_http::{Request, send_request},
@@ -87,6 +88,15 @@ async fn server_that_has_lost_its_data_is_another_database() {
         session.expect("a session").hold(pending::<()>()).await,
         None
     );
+    let worker = client.queue("jobs").work(|_, _: u8| async { Ok(()) });
+    let periodic = client.every("sum", Duration::from_secs(1), |_| async { Ok(()) });
+    let ended = join(
+        worker.run_until(pending::<()>(), TEST_TIMEOUT),
+        periodic
+            .expect("legal")
+            .run_until(pending::<()>(), TEST_TIMEOUT),
+    );
+    assert_eq!(timeout(TEST_TIMEOUT, ended).await, Ok((false, false)));
     assert_eq!(cache.get("payment").await.expect("a response"), None);
 }
 
