@@ -95,14 +95,14 @@ impl Variables {
 }
 
 /// Whether `name` begins with `TRANDB_`, in any case and with at most one typo. Kubernetes and Docker's links define
-/// such variables for a service named `trandb`, and those do not count.
+/// such variables for a service named `trandb`, and those do not count. Nor do the internal ones, with `_TRANDB_`.
 fn is_ours(name: &str) -> bool {
     let name = name.to_uppercase();
     let of_a_service = ["_SERVICE_", "_PORT_", "_ENV_"];
     let is_injected =
         of_a_service.iter().any(|part| name.contains(part)) || name.ends_with("_PORT");
     let starts = (6..=8).filter_map(|length| name.get(..length));
-    !is_injected
+    !(is_injected || name.starts_with("_TRANDB_"))
         && starts
             .map(|it| damerau_levenshtein(it, "TRANDB_"))
             .any(|typos| typos <= 1)
@@ -148,6 +148,7 @@ mod tests {
             "TRANDB_PORT_8080_TCP",
             "TRANDB_CLIENT_PORT",
             "TRANDB_ENDPOINT",
+            "_TRANDB_DEFAULT_DATA_DIR",
         ];
         let variables = Variables::from_iter(all.map(|name| (name.into(), "".into())));
         let unknown = Vec::from_iter(variables.unknown());

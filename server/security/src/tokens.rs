@@ -32,8 +32,8 @@ const BYTES_PER_REQUEST: u64 = 4 * 1024;
 /// The longest time for which earlier requests block a token.
 const DEBT_MAX: Duration = Duration::from_mins(1);
 
-/// The name of the token of `--admin-token`.
-const ADMIN_NAME: &str = "admin";
+/// The name of the token of `--admin-token`. A token of the same name could close its sessions.
+const ADMIN_NAME: &str = "(admin-token)";
 
 /// The tokens of `--tokens` and `--admin-token`.
 #[derive(Debug)]
