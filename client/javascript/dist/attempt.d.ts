@@ -6,6 +6,8 @@ import type { Settings } from "./settings.js";
 import { type HttpRequest, type HttpResponse, type Peer, type Transport } from "./transport.js";
 /** A request, and the way to read its response. */
 export interface Query<T> extends HttpRequest {
+    /** Whether it sends or aborts a write, or opens, renews or ends a session. */
+    readonly mayWrite?: boolean;
     /** Whether an attempt ends after its `timeoutMs` even while bytes arrive. */
     readonly ignoresProgress?: boolean;
     /** The size of the value in a write of one key. It counts in place of the body, which base64 may have inflated. */

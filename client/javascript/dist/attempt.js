@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // One request to one endpoint, within its time limits.
-import { DATABASE_HEADER } from "./database.js";
+import { DATABASE_HEADER, WRONG_DATABASE } from "./database.js";
 import { blameProxy } from "./proxy.js";
 import { Failure } from "./response.js";
 import { now, onAbort, startTimer } from "./time.js";
@@ -86,7 +86,8 @@ import { now, onAbort, startTimer } from "./time.js";
 }
 /** Rejects only if no response arrives. */ async function interpret(query, pending, attempt) {
   const response = await pending;
-  attempt.database?.learn(response);
+  // A concurrent call may have learned another database since this attempt began.
+  if (attempt.database?.learn(response) === false && !query.mayWrite) return Failure.ofProblem(WRONG_DATABASE);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);

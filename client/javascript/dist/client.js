@@ -175,7 +175,7 @@ export class Client extends Writer {
       namedPrefix("every", name),
       checkPeriod(period)
     ];
-    return new Worker(this.#context, (...signals)=>runPeriods(this.#context, prefix, seconds, work, ...signals));
+    return new Worker(this.#context, (...controls)=>runPeriods(this.#context, prefix, seconds, work, ...controls));
   }
   /** Returns the server's limits, as `GET /limits` has them. */ async limits(options, ...rest) {
     const read = readJson;

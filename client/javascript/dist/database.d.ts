@@ -1,6 +1,9 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
+import { type Problem } from "./errors.js";
 import type { HttpResponse } from "./transport.js";
 export declare const DATABASE_HEADER = "trandb-database";
+/** The problem of a read that another database has answered. */
+export declare const WRONG_DATABASE: Problem;
 /** The database of a client. */
 export declare class Database {
     #private;
@@ -11,6 +14,6 @@ export declare class Database {
     get header(): string | undefined;
     /** Whether a read must precede a write. Without the id, two copies of the write could reach two databases. */
     get mustBeAsked(): boolean;
-    /** Keeps the first id. */
-    learn(response: HttpResponse): void;
+    /** Keeps the first id. Returns `false` if the response names another database than the client's. */
+    learn(response: HttpResponse): boolean;
 }

@@ -88,5 +88,7 @@ export declare class ResultLostError extends TranDBError {
 export declare class LeaseEndedError extends TranDBError {
     readonly name: string;
 }
+/** Returns whether no endpoint has the client's database. */
+export declare function isWrongDatabase(error: unknown): error is TranDBError;
 /** Returns a handler of rejections that turns the error with `code` into `value`. */
 export declare function onCode<T>(code: string, value: T): (error: unknown) => T;

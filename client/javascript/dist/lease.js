@@ -1,6 +1,6 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The holder's view of a time to live at the server, and its renewal in the background.
-import { LeaseEndedError, TranDBError } from "./errors.js";
+import { isWrongDatabase, LeaseEndedError } from "./errors.js";
 import { ageMs, backoffMs, childController, sleep, startTimer } from "./time.js";
 /** The holder gives up this fraction of the time to live early, since the server's clock may run faster. */ const CLOCK_MARGIN = 0.02;
 const RETRY_DELAY_MS = 100;
@@ -70,9 +70,7 @@ const ATTEMPT_TIMEOUT_MS_MIN = 500;
       await sleep(waitMs, signal, true);
       if (this.signal.aborted || signal.aborted) return;
       failures = await renew(signal).then(()=>0, (error)=>{
-        if (error instanceof TranDBError && error.code === "wrong_database") {
-          this.end(`is lost: ${error.message.replace(/\.$/, "")}`);
-        }
+        if (isWrongDatabase(error)) this.end(`is lost: ${error.message.replace(/\.$/, "")}`);
         return failures + 1;
       });
     }

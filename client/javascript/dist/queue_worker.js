@@ -6,7 +6,7 @@
 // while the job runs. The job's transaction requires the key and deletes it, so only one run commits, whatever became
 // of the leases. A failed job moves to a later key or to the dead letters. If its worker dies, the lease ends by itself.
 import { KeyValue } from "./entry.js";
-import { onCode, TranDBError } from "./errors.js";
+import { isWrongDatabase, onCode, TranDBError } from "./errors.js";
 import { formatDeadLetter, jobName, jobValue, parseJob, parseName } from "./job_layout.js";
 import { fromJson } from "./json.js";
 import { KeyWaiter } from "./key_waiter.js";
@@ -33,17 +33,17 @@ export class QueueWorker {
     this.#handler = handler;
     this.#attempts = attempts;
   }
-  async run(concurrency, stopping, stopped) {
+  async run(concurrency, stopping, stopped, fail) {
     void this.#renewLeases(stopped);
     // A generator serves its readers in turn.
-    const leases = this.#leaseJobs(stopping);
+    const leases = this.#leaseJobs(stopping, fail);
     await Promise.all(Array.from({
       length: concurrency
     }, async ()=>{
       for await (const job of leases)await this.#runJob(job);
     }));
   }
-  /** Leases one job for each request of its readers, until the stop. */ async *#leaseJobs(stopping) {
+  /** Leases one job for each request of its readers, until the stop. */ async *#leaseJobs(stopping, fail) {
     while(!stopping.aborted){
       let [nextDue, scanEnd, toSkip] = [
         Infinity,
@@ -96,6 +96,7 @@ export class QueueWorker {
         if (nextDue > Date.now()) nextDue = Math.min(nextDue, await this.#firstDue(delayed, stopping));
         await this.#waitForChange(nextDue - Date.now(), stopping);
       } catch (error) {
+        if (isWrongDatabase(error)) return fail(error);
         if (!stopping.aborted) console.warn(`trandb: the worker of ${this.#jobs} will try again: ${error}`);
         await sleep(OUTAGE_PAUSE_MS, stopping);
       }

@@ -12,11 +12,18 @@ export interface WorkerContext extends Context {
 }
 /** Returns the time between a failed attempt and the next one. */
 export declare function pauseMsAfter(attempt: number): number;
-/** Runs jobs in the background, until it is stopped or its client is closed. It keeps the process alive. */
+/** Stops a worker with an error. */
+export type Fail = (error: Error) => void;
+/**
+ * Runs jobs in the background, until it is stopped, its client is closed, or no endpoint has its database. It keeps the
+ * process alive.
+ */
 export declare class Worker {
     #private;
     /** Use `queue.work` or `client.every`. `stopping` aborts when the stop begins, and `stopped` when it ends. */
-    constructor(context: WorkerContext, run: (stopping: AbortSignal, stopped: AbortSignal) => Promise<unknown>);
+    constructor(context: WorkerContext, run: (stopping: AbortSignal, stopped: AbortSignal, fail: Fail) => Promise<void>);
+    /** Waits until the worker has stopped. Rejects with the code `wrong_database` if that has stopped it. */
+    wait(): Promise<void>;
     /**
      * Takes no new job, and waits for the running jobs: for 30 seconds by default. Returns whether they have all ended.
      * A job that is still running then is not cancelled, but another worker may take it.

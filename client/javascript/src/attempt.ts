@@ -1,6 +1,6 @@
 // One request to one endpoint, within its time limits.
 
-import { type Database, DATABASE_HEADER } from "./database.ts";
+import { type Database, DATABASE_HEADER, WRONG_DATABASE } from "./database.ts";
 import type { Problem } from "./errors.ts";
 import { blameProxy } from "./proxy.ts";
 import { Failure } from "./response.ts";
@@ -17,6 +17,8 @@ const BUFFERED_BYTES_PER_MS = 1000;
 
 /** A request, and the way to read its response. */
 export interface Query<T> extends HttpRequest {
+  /** Whether it sends or aborts a write, or opens, renews or ends a session. */
+  readonly mayWrite?: boolean;
   /** Whether an attempt ends after its `timeoutMs` even while bytes arrive. */
   readonly ignoresProgress?: boolean;
   /** The size of the value in a write of one key. It counts in place of the body, which base64 may have inflated. */
@@ -127,7 +129,8 @@ export function runAttempt<T>(network: Network, query: Query<T>, attempt: Attemp
 /** Rejects only if no response arrives. */
 async function interpret<T>(query: Query<T>, pending: Promise<HttpResponse>, attempt: Attempt): Promise<Outcome<T>> {
   const response = await pending;
-  attempt.database?.learn(response);
+  // A concurrent call may have learned another database since this attempt began.
+  if (attempt.database?.learn(response) === false && !query.mayWrite) return Failure.ofProblem(WRONG_DATABASE);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);

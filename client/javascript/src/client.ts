@@ -193,7 +193,7 @@ export class Client extends Writer {
     checkNoMore(rest);
     if (typeof work !== "function") throw new InvalidArgumentError("A periodic job must be a function.");
     const [prefix, seconds] = [namedPrefix("every", name), checkPeriod(period)];
-    return new Worker(this.#context, (...signals) => runPeriods(this.#context, prefix, seconds, work, ...signals));
+    return new Worker(this.#context, (...controls) => runPeriods(this.#context, prefix, seconds, work, ...controls));
   }
 
   /** Returns the server's limits, as `GET /limits` has them. */

@@ -1,11 +1,20 @@
 // The header `Trandb-Database`, by which a client stays with one database.
 
-import { InvalidArgumentError } from "./errors.ts";
+import { InvalidArgumentError, type Problem } from "./errors.ts";
 import type { HttpResponse } from "./transport.ts";
 
 export const DATABASE_HEADER = "trandb-database";
 
 const ID = /^[\da-f]{16}$/;
+
+/** The problem of a read that another database has answered. */
+export const WRONG_DATABASE: Problem = {
+  status: 421,
+  code: "wrong_database",
+  detail: "This server has another database than the client has used. Correct the endpoints, and create a new client.",
+  outcome: "not_committed",
+  retryable: false,
+};
 
 /** The database of a client. */
 export class Database {
@@ -31,8 +40,10 @@ export class Database {
     return this.#id === undefined && !this.wasAsked;
   }
 
-  /** Keeps the first id. */
-  learn(response: HttpResponse): void {
-    this.#id ??= response.header(DATABASE_HEADER)?.match(ID)?.[0];
+  /** Keeps the first id. Returns `false` if the response names another database than the client's. */
+  learn(response: HttpResponse): boolean {
+    const id = response.header(DATABASE_HEADER)?.match(ID)?.[0];
+    this.#id ??= id;
+    return !id || this.#id === id || this.#id === "any";
   }
 }

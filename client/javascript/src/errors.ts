@@ -114,6 +114,11 @@ export class LeaseEndedError extends TranDBError {
   override readonly name: string = "LeaseEndedError";
 }
 
+/** Returns whether no endpoint has the client's database. */
+export function isWrongDatabase(error: unknown): error is TranDBError {
+  return error instanceof TranDBError && error.code === "wrong_database";
+}
+
 /** Returns a handler of rejections that turns the error with `code` into `value`. */
 export function onCode<T>(code: string, value: T): (error: unknown) => T {
   return (error) => {

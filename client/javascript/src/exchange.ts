@@ -31,8 +31,6 @@ export interface Call<T> extends Query<T>, Partial<Pick<Settings, "timeoutMs" | 
   readonly lacksId?: boolean;
   /** The moment of the first copy of a write. It limits the retries. */
   readonly firstSent?: Moment;
-  /** Whether it sends or aborts a write, or opens, renews or ends a session. */
-  readonly mayWrite?: boolean;
   /** Returns the key or the prefix that the message of a failure names. */
   readonly targetOf?: (problem: Problem | undefined) => Target | undefined;
 }

@@ -65,7 +65,7 @@ export class JobQueue<T = unknown> {
     }
     checkCount("concurrency", concurrency, 1, 2 ** 16);
     const worker = new QueueWorker(this.#context, this.#prefix, handler, checkCount("attempts", attempts, 1, 100));
-    return new Worker(this.#context, (stopping, stopped) => worker.run(concurrency, stopping, stopped));
+    return new Worker(this.#context, (...controls) => worker.run(concurrency, ...controls));
   }
 
   /** Counts the jobs that are delayed, due or running. */

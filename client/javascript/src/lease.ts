@@ -1,6 +1,6 @@
 // The holder's view of a time to live at the server, and its renewal in the background.
 
-import { LeaseEndedError, TranDBError } from "./errors.ts";
+import { isWrongDatabase, LeaseEndedError } from "./errors.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, childController, type Moment, sleep, startTimer } from "./time.ts";
 
@@ -96,9 +96,7 @@ export class Lease {
       await sleep(waitMs, signal, true);
       if (this.signal.aborted || signal.aborted) return;
       failures = await renew(signal).then(() => 0, (error) => {
-        if (error instanceof TranDBError && error.code === "wrong_database") {
-          this.end(`is lost: ${error.message.replace(/\.$/, "")}`);
-        }
+        if (isWrongDatabase(error)) this.end(`is lost: ${error.message.replace(/\.$/, "")}`);
         return failures + 1;
       });
     }

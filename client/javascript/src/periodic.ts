@@ -5,10 +5,11 @@
 // the future causes. The lock only avoids double work.
 
 import { parseInteger } from "./entry.ts";
+import { isWrongDatabase } from "./errors.ts";
 import { Lock } from "./lock.ts";
 import { onAbort, sleep } from "./time.ts";
 import type { Transaction } from "./transaction.ts";
-import { LEASE_SECONDS, OUTAGE_PAUSE_MS, pauseMsAfter, type WorkerContext } from "./worker.ts";
+import { type Fail, LEASE_SECONDS, OUTAGE_PAUSE_MS, pauseMsAfter, type WorkerContext } from "./worker.ts";
 
 /** The timer of a sleeper misses a suspend, and a step of the wall clock. */
 const SLEEP_MS_MAX = 600_000;
@@ -20,6 +21,7 @@ export async function runPeriods(
   work: (tx: Transaction) => unknown,
   stopping: AbortSignal,
   stopped: AbortSignal,
+  fail: Fail,
 ): Promise<void> {
   const periodStart = () => Math.floor(Date.now() / 1000 / period) * period;
 
@@ -34,24 +36,25 @@ export async function runPeriods(
     return work(tx);
   }
 
-  /** Returns `false` if another process holds the lock. */
-  async function tryPeriod(): Promise<boolean> {
-    const lock = await Lock.tryAcquire(context, `${prefix}lock`, { ttl: LEASE_SECONDS });
-    if (!lock) return false;
+  async function runAndRelease(lock: Lock): Promise<void> {
     const release = () => lock.release().catch(() => {});
     // A run that outlasts the stop must not hold up the other processes.
     const detach = onAbort(stopped, release);
     await context.transaction(runIfDue).finally(detach).finally(release);
-    return true;
   }
 
   for (let failures = 0; !stopping.aborted;) {
     const end = periodStart() + period;
     let pauseMs: number;
+    let lock: Lock | null = null;
     try {
-      pauseMs = await tryPeriod() ? SLEEP_MS_MAX : OUTAGE_PAUSE_MS;
+      lock = await Lock.tryAcquire(context, `${prefix}lock`, { ttl: LEASE_SECONDS });
+      if (lock) await runAndRelease(lock);
+      pauseMs = lock ? SLEEP_MS_MAX : OUTAGE_PAUSE_MS;
       failures = 0;
     } catch (error) {
+      // An error of the user's function may come from another client.
+      if (!lock && isWrongDatabase(error)) return fail(error);
       console.warn(`trandb: the periodic job ${prefix} has failed:`, error);
       pauseMs = pauseMsAfter(++failures);
     }

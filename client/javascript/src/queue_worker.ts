@@ -6,14 +6,14 @@
 // of the leases. A failed job moves to a later key or to the dead letters. If its worker dies, the lease ends by itself.
 
 import { type Entry, KeyValue } from "./entry.ts";
-import { onCode, TranDBError } from "./errors.ts";
+import { isWrongDatabase, onCode, TranDBError } from "./errors.ts";
 import { formatDeadLetter, type Job, jobName, jobValue, parseJob, parseName } from "./job_layout.ts";
 import { fromJson } from "./json.ts";
 import { KeyWaiter } from "./key_waiter.ts";
 import type { Write } from "./operations.ts";
 import { childController, now, sleep } from "./time.ts";
 import type { Transaction } from "./transaction.ts";
-import { LEASE_SECONDS, OUTAGE_PAUSE_MS, pauseMsAfter, type WorkerContext } from "./worker.ts";
+import { type Fail, LEASE_SECONDS, OUTAGE_PAUSE_MS, pauseMsAfter, type WorkerContext } from "./worker.ts";
 
 const RENEWAL_MS = 3000;
 const PAGE_SIZE = 64;
@@ -42,17 +42,17 @@ export class QueueWorker<T> {
     this.#attempts = attempts;
   }
 
-  async run(concurrency: number, stopping: AbortSignal, stopped: AbortSignal): Promise<void> {
+  async run(concurrency: number, stopping: AbortSignal, stopped: AbortSignal, fail: Fail): Promise<void> {
     void this.#renewLeases(stopped);
     // A generator serves its readers in turn.
-    const leases = this.#leaseJobs(stopping);
+    const leases = this.#leaseJobs(stopping, fail);
     await Promise.all(Array.from({ length: concurrency }, async () => {
       for await (const job of leases) await this.#runJob(job);
     }));
   }
 
   /** Leases one job for each request of its readers, until the stop. */
-  async *#leaseJobs(stopping: AbortSignal): AsyncGenerator<Job> {
+  async *#leaseJobs(stopping: AbortSignal, fail: Fail): AsyncGenerator<Job> {
     while (!stopping.aborted) {
       let [nextDue, scanEnd, toSkip] = [Infinity, Infinity, 0];
       if (now() > this.#idleUntil + BUSY_MS) this.#watch?.ended.abort();
@@ -84,6 +84,7 @@ export class QueueWorker<T> {
         if (nextDue > Date.now()) nextDue = Math.min(nextDue, await this.#firstDue(delayed, stopping));
         await this.#waitForChange(nextDue - Date.now(), stopping);
       } catch (error) {
+        if (isWrongDatabase(error)) return fail(error);
         if (!stopping.aborted) console.warn(`trandb: the worker of ${this.#jobs} will try again: ${error}`);
         await sleep(OUTAGE_PAUSE_MS, stopping);
       }

@@ -2,7 +2,7 @@
 
 import { checkCount, checkFields } from "./arguments.ts";
 import type { Context } from "./context.ts";
-import { sleep } from "./time.ts";
+import { onAbort, sleep } from "./time.ts";
 import type { Transaction } from "./transaction.ts";
 
 /** The time for which a lease or a lock outlives its last renewal. */
@@ -21,19 +21,36 @@ export function pauseMsAfter(attempt: number): number {
   return 1000 * Math.min(2 ** (attempt - 1), 3600);
 }
 
-/** Runs jobs in the background, until it is stopped or its client is closed. It keeps the process alive. */
+/** Stops a worker with an error. */
+export type Fail = (error: Error) => void;
+
+/**
+ * Runs jobs in the background, until it is stopped, its client is closed, or no endpoint has its database. It keeps the
+ * process alive.
+ */
 export class Worker {
   readonly #context: WorkerContext;
   readonly #stopping = new AbortController();
   readonly #stopped = new AbortController();
   readonly #ended: Promise<boolean>;
+  #error: Error | undefined;
 
   /** Use `queue.work` or `client.every`. `stopping` aborts when the stop begins, and `stopped` when it ends. */
-  constructor(context: WorkerContext, run: (stopping: AbortSignal, stopped: AbortSignal) => Promise<unknown>) {
+  constructor(context: WorkerContext, run: (stopping: AbortSignal, stopped: AbortSignal, fail: Fail) => Promise<void>) {
     context.closing.throwIfAborted();
     context.workers.add(this);
     this.#context = context;
-    this.#ended = run(this.#stopping.signal, this.#stopped.signal).then(() => true);
+    this.#ended = run(this.#stopping.signal, this.#stopped.signal, (error) => {
+      console.warn(`trandb: a worker has stopped: ${error}`);
+      this.#error = error;
+      void this.stop();
+    }).then(() => true);
+  }
+
+  /** Waits until the worker has stopped. Rejects with the code `wrong_database` if that has stopped it. */
+  async wait(): Promise<void> {
+    await new Promise<void>((resolve) => onAbort(this.#stopped.signal, resolve));
+    if (this.#error) throw this.#error;
   }
 
   /**

@@ -76,8 +76,7 @@ for (const [name, options] of Object.entries({ "node:http": {}, fetch: { fetch }
   });
 }
 
-test("a session ends and a worker warns at another database", async (t) => {
-  const warn = t.mock.method(console, "warn", () => {});
+test("a session ends at another database", async (t) => {
   const [own, other] = await times(2, () => start(t));
   let isMoved = false;
   const client = open(
@@ -87,10 +86,52 @@ test("a session ends and a worker warns at another database", async (t) => {
   );
   const session = await client.session({ ttl: 6 });
   isMoved = true;
-  client.queue("jobs").work(() => {});
   await aborted(session.signal);
   assert.match(session.signal.reason.message, /is lost: 421 wrong_database/);
-  await eventually(() => warn.mock.calls.some((call) => /will try again.*wrong_database/.test(call.arguments[0])));
+});
+
+const WORKERS = {
+  "a queue's worker": (client, work) => client.queue("jobs").work(work, { concurrency: 2 }),
+  "a periodic job": (client, work) => client.every("report", 1, work),
+};
+
+for (const [name, startWorker] of Object.entries(WORKERS)) {
+  test(`${name} ends at another database`, async (t) => {
+    const warn = t.mock.method(console, "warn", () => {});
+    const [endpoint, loseVolume] = await startLosable(t);
+    const client = open(t, endpoint);
+    await client.get("k");
+    const worker = startWorker(client, () => {});
+    await loseVolume();
+    await eventually(() => warn.mock.calls.some((call) => /has stopped.*wrong_database/.test(call.arguments[0])));
+    await assert.rejects(worker.wait(), WRONG_DATABASE);
+    assert.equal(await worker.stop(), true);
+  });
+
+  test(`${name} outlasts the refusal of another client`, async (t) => {
+    t.mock.method(console, "warn", () => {});
+    const { url, client } = await start(t);
+    const stranger = open(t, url, { database: "0".repeat(16) });
+    let runs = 0;
+    await client.queue("jobs").push(1);
+    const worker = startWorker(client, () => (runs++, stranger.get("k")));
+    await eventually(() => runs > 1);
+    await Promise.all([worker.wait(), worker.stop()]);
+  });
+}
+
+test("concurrent first reads stay with one database", async (t) => {
+  const [own, other] = await times(2, () => start(t));
+  for (const method of ["get", "stat", "watch"]) {
+    let requests = 0;
+    const delayFirst = async (url, send, init) => {
+      if (requests++ > 0) return send();
+      await client.get("k");
+      return fetch(url.replace(own.url, other.url), init);
+    };
+    const client = open(t, own.url, through(delayFirst));
+    await assert.rejects(client[method]("k"), WRONG_DATABASE);
+  }
 });
 
 test("a reset keeps the database", async (t) => {

@@ -68,16 +68,65 @@ def test_a_server_that_has_lost_its_volume_is_refused(connect, lose_volume):
     assert connect(lose_volume.address)("add", "paid") == 1
 
 
-def test_background_work_and_copies_stay_with_the_database(lose_volume, caplog):
+def test_background_work_and_copies_stay_with_the_database(lose_volume):
     with trandb.Client(lose_volume.address, **PATIENT) as db:
         watch, lock = db.watch_key("k"), db.lock("lock", ttl=3 * TIMEOUT)
-        trandb.Queue(db, "jobs").work(lambda tx, job: None)
         lose_volume()
         with pickle.loads(pickle.dumps(db)) as copy:
             for call in [lambda: watch.next(TIMEOUT), lambda: db.stale().get("k"), lambda: copy.add("k"), lock.renew]:
                 with pytest.raises(trandb.WrongDatabaseError):
                     call()
-        eventually(lambda: "will try again: 421 wrong_database" in caplog.text)
+
+
+def start_worker(db, kind, function):
+    if kind == "every":
+        return trandb.every(db, "report", 1, function)
+    queue = (trandb.Queue if isinstance(db, trandb.Client) else trandb.AsyncQueue)(db, "jobs")
+    return queue.work(lambda tx, job: function(tx), concurrency=2)
+
+
+@pytest.mark.parametrize("kind", ["queue", "every"])
+def test_a_worker_ends_at_another_database(lose_volume, kind, caplog):
+    with trandb.Client(lose_volume.address, **PATIENT) as db:
+        db.get("k")
+        worker = start_worker(db, kind, lambda tx: None)
+        lose_volume()
+        with pytest.raises(trandb.WrongDatabaseError):
+            worker.wait(TIMEOUT)
+        assert worker.stop() and "has stopped: 421 wrong_database" in caplog.text
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("kind", ["queue", "every"])
+async def test_an_async_worker_ends_at_another_database(server, kind):
+    async with trandb.AsyncClient(server.url, **PATIENT, database=16 * "0") as db:
+        with pytest.raises(trandb.WrongDatabaseError):
+            await start_worker(db, kind, lambda tx: None).wait(TIMEOUT)
+
+
+@pytest.mark.parametrize("kind", ["queue", "every"])
+def test_a_worker_outlasts_the_refusal_of_another_client(server, db, kind):
+    runs = []
+    trandb.Queue(db, "jobs").push(1)
+    with server.client(**PATIENT, database=16 * "0") as stranger:
+        worker = start_worker(db, kind, lambda tx: (runs.append(tx), stranger.get("k")))
+        eventually(lambda: len(runs) > 1)
+        assert worker.stop() and worker.wait(0)
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("name", ["get", "stat", "watch"])
+async def test_concurrent_first_reads_stay_with_one_database(server, other, name):
+    async def delay_first(request, forward):
+        if request is network.requests[0]:
+            await db.get("k")
+            request.url = request.url.copy_with(port=httpx.URL(other.url).port)
+        return await forward(request)
+
+    network = Network(delay_first)
+    async with trandb.AsyncClient(server.url, **PATIENT, transport=network) as db:
+        with pytest.raises(trandb.WrongDatabaseError):
+            await getattr(db, name)("k")
 
 
 def test_a_lease_ends_at_the_first_refusal(server, other, caplog):

@@ -1,6 +1,6 @@
 "use strict"; // Generated from ../src by `just _javascript-client`. Do not edit.
 // One request to one endpoint, within its time limits.
-const { DATABASE_HEADER } = require("./database.js");
+const { DATABASE_HEADER, WRONG_DATABASE } = require("./database.js");
 const { blameProxy } = require("./proxy.js");
 const { Failure } = require("./response.js");
 const { now, onAbort, startTimer } = require("./time.js");
@@ -86,7 +86,8 @@ const { now, onAbort, startTimer } = require("./time.js");
 }
 /** Rejects only if no response arrives. */ async function interpret(query, pending, attempt) {
   const response = await pending;
-  attempt.database?.learn(response);
+  // A concurrent call may have learned another database since this attempt began.
+  if (attempt.database?.learn(response) === false && !query.mayWrite) return Failure.ofProblem(WRONG_DATABASE);
   query.onResponse?.(response);
   if (response.status < 200 || response.status > 299) {
     const failure = Failure.ofResponse(response, query.method, query.convertProblem);

@@ -54,6 +54,9 @@
 /** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */ class LeaseEndedError extends TranDBError {
   name = "LeaseEndedError";
 }
+/** Returns whether no endpoint has the client's database. */ function isWrongDatabase(error) {
+  return error instanceof TranDBError && error.code === "wrong_database";
+}
 /** Returns a handler of rejections that turns the error with `code` into `value`. */ function onCode(code, value) {
   return (error)=>{
     if (error instanceof TranDBError && error.code === code) return value;
@@ -68,4 +71,5 @@ exports.UnavailableError = UnavailableError;
 exports.UnknownOutcomeError = UnknownOutcomeError;
 exports.ResultLostError = ResultLostError;
 exports.LeaseEndedError = LeaseEndedError;
+exports.isWrongDatabase = isWrongDatabase;
 exports.onCode = onCode;

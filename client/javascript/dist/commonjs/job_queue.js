@@ -45,7 +45,7 @@ const DELAY_MS_MAX = 1000 * (2 ** 32 - 1);
     }
     checkCount("concurrency", concurrency, 1, 2 ** 16);
     const worker = new QueueWorker(this.#context, this.#prefix, handler, checkCount("attempts", attempts, 1, 100));
-    return new Worker(this.#context, (stopping, stopped)=>worker.run(concurrency, stopping, stopped));
+    return new Worker(this.#context, (...controls)=>worker.run(concurrency, ...controls));
   }
   /** Counts the jobs that are delayed, due or running. */ count() {
     return this.#context.client.count(`${this.#prefix}jobs/`);

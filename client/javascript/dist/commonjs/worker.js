@@ -2,23 +2,36 @@
 var _computedKey;
 // Background work that calls the user's functions, and its orderly stop.
 const { checkCount, checkFields } = require("./arguments.js");
-const { sleep } = require("./time.js");
+const { onAbort, sleep } = require("./time.js");
 /** The time for which a lease or a lock outlives its last renewal. */ const LEASE_SECONDS = 10;
 const OUTAGE_PAUSE_MS = 1000;
 /** Returns the time between a failed attempt and the next one. */ function pauseMsAfter(attempt) {
   return 1000 * Math.min(2 ** (attempt - 1), 3600);
 }
 _computedKey = Symbol.asyncDispose;
-/** Runs jobs in the background, until it is stopped or its client is closed. It keeps the process alive. */ class Worker {
+/**
+ * Runs jobs in the background, until it is stopped, its client is closed, or no endpoint has its database. It keeps the
+ * process alive.
+ */
+class Worker {
   #context;
   #stopping = new AbortController();
   #stopped = new AbortController();
   #ended;
+  #error;
   /** Use `queue.work` or `client.every`. `stopping` aborts when the stop begins, and `stopped` when it ends. */ constructor(context, run){
     context.closing.throwIfAborted();
     context.workers.add(this);
     this.#context = context;
-    this.#ended = run(this.#stopping.signal, this.#stopped.signal).then(()=>true);
+    this.#ended = run(this.#stopping.signal, this.#stopped.signal, (error)=>{
+      console.warn(`trandb: a worker has stopped: ${error}`);
+      this.#error = error;
+      void this.stop();
+    }).then(()=>true);
+  }
+  /** Waits until the worker has stopped. Rejects with the code `wrong_database` if that has stopped it. */ async wait() {
+    await new Promise((resolve)=>onAbort(this.#stopped.signal, resolve));
+    if (this.#error) throw this.#error;
   }
   /**
    * Takes no new job, and waits for the running jobs: for 30 seconds by default. Returns whether they have all ended.

@@ -2,10 +2,12 @@
 
 import re
 
-from ._http import Response
+from ._http import Failure, Request, Response
 from .errors import InvalidArgumentError
 
 _ID = re.compile("[0-9a-f]{16}")
+_DETAIL = "This server has another database than the client has used. Correct the endpoints, and create a new client."
+_REFUSAL = {"status": 421, "code": "wrong_database", "detail": _DETAIL, "outcome": "not_committed", "retryable": False}
 
 
 class Database:
@@ -32,8 +34,11 @@ class Database:
         """Whether a read must precede a write. Without the id, two copies of the write could reach two databases."""
         return not (self._known or self.was_asked)
 
-    def note_response(self, response: Response) -> None:
-        id = response.headers.get("trandb-database")
-        if id and _ID.fullmatch(id):
-            # `setdefault` is atomic, so the first id stays even in a race of threads.
-            self._known.setdefault("id", id)
+    async def check_response(self, request: Request, response: Response) -> None:
+        """Keeps the first id. Refuses a read of another database, since a concurrent call may have learned the id."""
+        id = response.headers.get("trandb-database", "")
+        # `setdefault` is atomic, so the first id stays even in a race of threads.
+        if id and _ID.fullmatch(id) and self._known.setdefault("id", id) not in (id, "any") and not request.may_write:
+            if response.stream:
+                await response.stream.close()
+            raise Failure.of_problem(dict(_REFUSAL))

@@ -19,7 +19,7 @@ from ._operations import Check
 from ._resource import log
 from ._transaction import AsyncTransaction, TransactionWrites
 from ._worker import LEASE_SECONDS, OUTAGE_PAUSE, AsyncWorker, Worker, pause_after
-from .errors import Error
+from .errors import Error, WrongDatabaseError
 
 # The timer of a sleeper misses a suspend, and a step of the wall clock.
 _SLEEP_SECONDS_MAX = 600.0
@@ -63,6 +63,8 @@ class _PeriodicWorker(AsyncWorker):
             end = self._period_start() + self._period
             try:
                 pause, failures = await self._try_period(), 0
+            except WrongDatabaseError:
+                raise
             except Exception as error:
                 log.warning("the periodic job %r has failed", self._prefix, exc_info=error)
                 failures += 1

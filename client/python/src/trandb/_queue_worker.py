@@ -28,7 +28,7 @@ from ._settings import JITTER
 from ._sharing import Slots
 from ._transaction import TransactionWrites
 from ._worker import LEASE_SECONDS, OUTAGE_PAUSE, AsyncWorker, pause_after
-from .errors import ConflictError, Error, InvalidArgumentError
+from .errors import ConflictError, Error, InvalidArgumentError, WrongDatabaseError
 
 _RENEWAL_SECONDS = 3.0
 _PAGE_SIZE = 64
@@ -96,6 +96,8 @@ class QueueWorker(AsyncWorker):
                 if next_due > wall_ms():
                     next_due = min(next_due, await self._first_due(delayed))
                 await self._wait_for_change((next_due - wall_ms()) / 1000)
+            except WrongDatabaseError:
+                raise
             except Error as error:
                 log.warning("the worker of %r will try again: %s", self._jobs, error)
                 await self._stopping.wait(OUTAGE_PAUSE)

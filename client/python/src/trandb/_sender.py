@@ -194,7 +194,7 @@ class Sender:
     async def read_once(self, endpoint: Endpoint, request: Request, deadline: Deadline) -> Response:
         """Sends one copy of a read."""
         response = await self.runtime.network.exchange(endpoint, request, deadline, self.settings.database.header)
-        self.settings.database.note_response(response)
+        await self.settings.database.check_response(request, response)
         return response
 
     def leave(self, endpoint: Endpoint, address: object) -> None:
@@ -207,7 +207,7 @@ class Sender:
             if request.needs_exact_path:
                 await self._slash_guard.check(state.runtime.network, endpoint, deadline)
             response = await state.runtime.network.exchange(endpoint, request, deadline, database.header)
-            database.note_response(response)
+            await database.check_response(request, response)
             attempts.note_response(response)
             try:
                 return interpret(lambda: parse(response))

@@ -13,9 +13,9 @@ from ._blocking import Client, _blocking, _Closing
 from ._client import AsyncClient
 from ._clock import now
 from ._io.threads import run
-from ._resource import STOP_SECONDS, Resource
+from ._resource import STOP_SECONDS, Resource, log
 from ._runtime import Flag, Work
-from .errors import ClosedError
+from .errors import ClosedError, WrongDatabaseError
 
 LEASE_SECONDS = 10
 """The time for which a lease or a lock outlives its last renewal."""
@@ -28,7 +28,7 @@ def pause_after(attempt: int) -> int:
 
 
 class AsyncWorker(Resource):
-    """Runs jobs in the background, until it is stopped or its client is closed."""
+    """Runs jobs in the background, until it is stopped, its client is closed, or no endpoint has its database."""
 
     def __init__(self, client: Client | AsyncClient, function: Callable[..., object]) -> None:
         if not callable(function):
@@ -44,6 +44,7 @@ class AsyncWorker(Resource):
         """Ends the wait for a job."""
         self._loop_ends: list[Flag] = []
         self._tasks: set[asyncio.Task[None]] = set()
+        self._error: WrongDatabaseError | None = None
         self._client._workers.add(self)
 
     async def stop(self, timeout: Seconds = STOP_SECONDS) -> bool:
@@ -66,8 +67,11 @@ class AsyncWorker(Resource):
                 task.cancel()
 
     async def wait(self, timeout: Seconds | None = None) -> bool:
-        """Waits until the worker has stopped. Returns `False` after `timeout`."""
-        return await self._stopped.wait(to_limit(timeout))
+        """Waits until the worker has stopped. Returns `False` after `timeout`. May raise `WrongDatabaseError`."""
+        has_stopped = await self._stopped.wait(to_limit(timeout))
+        if has_stopped and self._error:
+            raise self._error
+        return has_stopped
 
     async def close(self) -> None:
         """Like `stop`, with its default timeout."""
@@ -90,6 +94,12 @@ class AsyncWorker(Resource):
             try:
                 with suppress(ClosedError):
                     await work()
+            except WrongDatabaseError as error:
+                log.warning("a worker has stopped: %s", error)
+                self._error = error
+                # The stop would otherwise wait for this loop.
+                end.set()
+                await self.stop()
             finally:
                 end.set()
 
