@@ -40,6 +40,14 @@ impl Shard {
         }
     }
 
+    fn count(&self, range: &ListQuery) -> u64 {
+        let now = self.to_steady_time(range.now);
+        let due = self
+            .due_for(range)
+            .filter(|entry| self.has_expired(*entry, now));
+        (self.count_for(None, |key| range.locate(key)) - due.count()) as u64
+    }
+
     /// Counts the keys among the first `entries_max` entries of `range`, of which some may be
     /// [leftovers](Self::has_leftovers). Also returns the key at which the rest of the range starts.
     pub fn count_part(&self, range: &ListQuery, entries_max: usize) -> (u64, Option<Key>) {
@@ -124,15 +132,7 @@ impl Shard {
     fn try_query(&self, query: &Query) -> Option<QueryReply> {
         let log = self.change_log.as_ref();
         Some(match query {
-            Query::Count(range) => {
-                let (now, locate) = (self.to_steady_time(range.now), |key: &[u8]| {
-                    range.locate(key)
-                });
-                let due = self
-                    .due_for(range)
-                    .filter(|entry| self.has_expired(*entry, now));
-                QueryReply::Count((self.count_for(None, locate) - due.count()) as u64)
-            }
+            Query::Count(range) => QueryReply::Count(self.count(range)),
             Query::DueKeys { now, limit } => {
                 QueryReply::DueKeys(self.unlocked_due_keys(*now, *limit))
             }
