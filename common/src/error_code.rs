@@ -102,11 +102,13 @@ pub enum ErrorCode {
     CursorExpired,
     /// 421: the request is meant for another database than that of this server.
     WrongDatabase,
+    /// 409: a lock in `Trandb-Lock` is no longer held.
+    LockLost,
 }
 
 impl ErrorCode {
     /// All codes, ordered by status.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::InvalidKey,
         Self::InvalidUtf8,
         Self::InvalidHeader,
@@ -125,6 +127,7 @@ impl ErrorCode {
         Self::RequestTimeout,
         Self::Conflict,
         Self::ClusterConflict,
+        Self::LockLost,
         Self::CursorExpired,
         Self::PreconditionFailed,
         Self::ValueTooLarge,
@@ -166,6 +169,7 @@ impl ErrorCode {
             Self::RequestTimeout => "request_timeout",
             Self::Conflict => "conflict",
             Self::ClusterConflict => "cluster_conflict",
+            Self::LockLost => "lock_lost",
             Self::PreconditionFailed => "precondition_failed",
             Self::ValueTooLarge => "value_too_large",
             Self::TransactionTooLarge => "transaction_too_large",
@@ -208,6 +212,7 @@ impl ErrorCode {
             Self::RequestTimeout => "The request did not arrive in time",
             Self::Conflict => "A check failed",
             Self::ClusterConflict => "The state of the cluster does not allow this",
+            Self::LockLost => "The lock is lost",
             Self::PreconditionFailed => "The precondition failed",
             Self::ValueTooLarge => "The value is too large",
             Self::TransactionTooLarge => "The transaction is too large",
@@ -249,7 +254,7 @@ impl ErrorCode {
             | Self::MemberNotFound => 404,
             Self::MethodNotAllowed => 405,
             Self::RequestTimeout => 408,
-            Self::Conflict | Self::ClusterConflict => 409,
+            Self::Conflict | Self::ClusterConflict | Self::LockLost => 409,
             Self::CursorExpired => 410,
             Self::PreconditionFailed => 412,
             Self::ValueTooLarge | Self::TransactionTooLarge => 413,
@@ -297,6 +302,7 @@ impl ErrorCode {
             | Self::RequestTimeout
             | Self::Conflict
             | Self::ClusterConflict
+            | Self::LockLost
             | Self::PreconditionFailed
             | Self::ValueTooLarge
             | Self::TransactionTooLarge

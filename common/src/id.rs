@@ -23,7 +23,7 @@ pub struct SessionId(u128);
 #[non_exhaustive]
 pub struct InvalidId;
 
-/// The creator of a session: a hash of the name of its token. The default stands for a server without tokens.
+/// The creator of a session or a snapshot: a hash of the name of its token. The default stands for a server without tokens.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SessionOwner(u32);
 
@@ -58,6 +58,20 @@ impl SessionId {
     /// The name under which the session is assigned to a shard and locked. A value of that key is unrelated to it.
     pub fn key(self) -> Key {
         Key::new(&format!("\0session/{self}")).expect("a valid key")
+    }
+}
+
+impl SnapshotId {
+    /// Puts `owner` into the id. Its upper half, which tells the processes apart, is folded into 32 bits.
+    #[must_use]
+    pub fn owned_by(self, owner: SessionOwner) -> Self {
+        let process = low_bits(self.0 >> 96 ^ self.0 >> 64);
+        Self(u128::from(owner.0) << 96 | u128::from(process) << 64 | self.0 & u128::from(u64::MAX))
+    }
+
+    /// Whether the id was made [for `owner`](Self::owned_by).
+    pub fn is_owned_by(self, owner: SessionOwner) -> bool {
+        low_bits(self.0 >> 96) == owner.0
     }
 }
 

@@ -132,6 +132,9 @@ pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 /// Most keys of one session in one shard.
 pub const SESSION_KEYS_MAX: usize = 4096;
 
+/// Most locks that guard one write.
+pub const HELD_LOCKS_MAX: usize = 64;
+
 /// The most shards of a cluster.
 pub const SHARDS_MAX: u16 = 1024;
 

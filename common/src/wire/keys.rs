@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{ListPage, ListedKey, transaction::Octets};
-use crate::{Key, Ttl, Value, Version};
+use crate::{Key, SnapshotId, Ttl, Value, Version};
 
 /// A page of `GET /keys` with all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,9 +21,13 @@ pub struct KeyPage {
     /// page.
     #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, required))]
     pub next: Option<Key>,
-    /// Whether the page shows one moment. Present if the request asked for that.
+    /// `true` after `consistent=true`, and otherwise absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistent: Option<bool>,
+    /// After `hold`: the snapshot from which to read the next pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
+    pub snapshot: Option<SnapshotId>,
 }
 
 impl KeyPage {
@@ -35,6 +39,7 @@ impl KeyPage {
             keys,
             folders: Vec::new(),
             consistent,
+            snapshot: None,
         }
     }
 }
@@ -96,7 +101,7 @@ impl From<KeyInfo> for ListedKey {
 pub struct KeyCount {
     /// The number of keys.
     pub count: u64,
-    /// Whether the count is of one moment. Present if the request asked for that.
+    /// `true` after `consistent=true`, and otherwise absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistent: Option<bool>,
 }

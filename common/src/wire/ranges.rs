@@ -7,7 +7,7 @@ use super::{
     keys::{from_text_or_octets, to_text_or_octets},
     transaction::Octets,
 };
-use crate::{Key, KeyRange, RangeVersion, Ttl, Value, Version};
+use crate::{Key, KeyRange, RangeVersion, SnapshotId, Ttl, Value, Version};
 
 /// Consecutive keys of a range with their values, at one moment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,10 @@ pub struct RangePage {
     pub next: Option<Key>,
     /// The keys that the page covers, and their version. As a check, it holds while they are unchanged.
     pub range: VersionedRange,
+    /// After `hold`: the snapshot from which to read the next pages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<String>, pattern = "^[0-9a-f]{32}$"))]
+    pub snapshot: Option<SnapshotId>,
 }
 
 impl RangePage {
@@ -30,6 +34,7 @@ impl RangePage {
             values,
             next,
             range,
+            snapshot: None,
         }
     }
 }

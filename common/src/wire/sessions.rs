@@ -7,6 +7,9 @@ use crate::{Key, SessionId, Ttl};
 /// The header of a write whose key is to be deleted when the session ends.
 pub const SESSION_HEADER: &str = "trandb-session";
 
+/// The request header with the locks that a write needs: `KEY=VERSION, …`, with percent-encoded keys.
+pub const LOCK_HEADER: &str = "trandb-lock";
+
 /// The header with the [fencing token](crate::Version::fencing_token) of a write, as a decimal number.
 pub const FENCING_TOKEN_HEADER: &str = "trandb-fencing-token";
 

@@ -1,4 +1,4 @@
-//! The bodies of `POST /snapshots` and `GET /snapshots`.
+//! The bodies of the routes under `/snapshots`.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,18 @@ impl SnapshotRequest {
             ttl,
         }
     }
+}
+
+/// The request to renew a snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct SnapshotRenewal {
+    /// The seconds for which the snapshot stays open at least; 60 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::whole_number::optional")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>, minimum = 1, maximum = 86_400))]
+    pub ttl: Option<Ttl>,
 }
 
 /// An open snapshot.

@@ -50,6 +50,7 @@ fn reason_for_absence(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::DiskFull => Some("nothing is written to a disk"),
         ErrorCode::HostNotAllowed
         | ErrorCode::WrongDatabase
+        | ErrorCode::LockLost
         | ErrorCode::UnsupportedTransferCoding => Some("no script sends such a header"),
     }
 }

@@ -7,6 +7,7 @@
 mod arm64;
 mod error_codes;
 mod folders;
+mod held_locks;
 mod internal_state;
 mod metrics;
 mod openapi;

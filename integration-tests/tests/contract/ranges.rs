@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use serde_json::{Value as Json, json};
 use trandb_common::Key;
+use trandb_database::Source;
 use trandb_engine::{AttemptId, ListQuery};
 use trandb_integration_tests::{in_process::InProcessServer, raw_http::Request};
 
@@ -138,33 +139,40 @@ async fn locked_key_stops_a_whole_deletion_and_a_read_of_values() {
             .await
             .assert_problem(503, "lock_timeout");
     }
-    assert_eq!(count(&server).await, 4);
+    let left = json_of(&server, Request::get("/count?consistent=false")).await;
+    assert_eq!(left["count"], 4);
 }
 
 #[tokio::test(start_paused = true)]
-async fn result_is_consistent_unless_it_covers_a_locked_key() {
+async fn result_of_one_moment_is_refused_if_it_covers_a_locked_key() {
     let server = server_with(["a", "b", "c"]).await;
     lock(&server, "b").await;
-    for (target, expected) in [
-        ("/keys?consistent=true&limit=1", Some(true)),
-        ("/keys?consistent=true&limit=2", Some(false)),
-        ("/keys?consistent=true&limit=9", Some(false)),
-        ("/keys?consistent=true&reverse=true&limit=1", Some(true)),
-        ("/keys?consistent=true&reverse=true&limit=2", Some(false)),
-        ("/keys?consistent=true&reverse=true&limit=3", Some(false)),
-        ("/keys?consistent=true&after=b", Some(true)),
-        ("/keys?consistent=false", None),
-        ("/count?consistent=true", Some(false)),
-        ("/count?consistent=true&end=b", Some(true)),
-        ("/count?consistent=false", None),
+    for (target, status) in [
+        ("/keys?limit=1", 200),
+        ("/keys?limit=2", 503),
+        ("/keys?consistent=true", 503),
+        ("/keys?reverse=true&limit=1", 200),
+        ("/keys?reverse=true&limit=2", 503),
+        ("/keys?consistent=true&after=b", 200),
+        ("/keys?consistent=false", 200),
+        ("/count", 503),
+        ("/count?consistent=true&end=b", 200),
+        ("/count?consistent=false", 200),
     ] {
-        let result = json_of(&server, Request::get(target)).await;
-        assert_eq!(result["consistent"].as_bool(), expected, "{target}");
+        let response = server.send_request(&Request::get(target)).await;
+        assert_eq!(response.status, status, "{target}");
+        let body: Json = serde_json::from_slice(&response.body).expect("JSON");
+        let is_confirmed = status == 200 && target.contains("consistent=true");
+        assert_eq!(
+            body["consistent"].as_bool(),
+            is_confirmed.then_some(true),
+            "{target}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_is_repeated_from_a_snapshot_after_any_change() {
+async fn read_is_repeated_after_any_change_in_its_range() {
     let keys = ["a", "b", "c", "d", "e"];
     let everywhere = keys.map(|key| json!({"op": "add", "key": key, "number": 1}));
     let changes = |key: &str| {
@@ -186,17 +194,30 @@ async fn read_is_repeated_from_a_snapshot_after_any_change() {
             }
             Ok(reads.get())
         };
-        let range = ListQuery::new(key, 10);
-        let result = server.app.database().at_one_moment(&range, read, |_| None);
-        assert_eq!(result.await, Ok((2, true)), "{key}: {change:?}");
+        let ranges = [ListQuery::new(key, 10)];
+        let result = server
+            .app
+            .database()
+            .at_one_moment((key, &ranges), None, read, |_| None);
+        assert_eq!(result.await, Ok((2, None)), "{key}: {change:?}");
     }
 
-    let (server, range) = (server_with(keys).await, ListQuery::new("a", 10));
-    let server = &server;
-    let read = |snapshot: Option<_>| async move {
-        server.send_request(&Request::post("/keys/a/add", "")).await;
-        Ok(snapshot.is_some())
-    };
-    let result = server.app.database().at_one_moment(&range, read, |_| None);
-    assert_eq!(result.await, Ok((true, true)));
+    // A key that comes and goes during each read needs a snapshot, but only within the range.
+    for (key, needs_snapshot) in [("a1", true), ("b1", false)] {
+        let (server, ranges) = (&server_with(keys).await, [ListQuery::new("a", 10)]);
+        let read = |source| async move {
+            server
+                .send_request(&Request::put(format!("/keys/{key}"), ""))
+                .await;
+            server
+                .send_request(&Request::delete(format!("/keys/{key}")))
+                .await;
+            Ok(matches!(source, Source::Snapshot(_)))
+        };
+        let result = server
+            .app
+            .database()
+            .at_one_moment(("a", &ranges), None, read, |_| None);
+        assert_eq!(result.await, Ok((needs_snapshot, None)), "{key}");
+    }
 }

@@ -198,3 +198,38 @@ async fn initial_watch_has_the_present_keys_and_then_the_changes() {
         "{stats:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn held_page_opens_a_snapshot_only_if_further_pages_follow() {
+    for (route, rows) in [("keys", "keys"), ("values", "values")] {
+        let server = server_with(["p1", "p2", "p3"]).await;
+        let get = async |query: &str| {
+            json_of(&server, Request::get(format!("/{route}?prefix=p&{query}"))).await
+        };
+        assert_eq!(get("hold=30").await["snapshot"], Json::Null);
+        assert_eq!(
+            json_of(&server, Request::get("/snapshots")).await["snapshots"],
+            json!([])
+        );
+
+        let first = get("hold=30&limit=1").await;
+        let id = first["snapshot"].as_str().expect("a snapshot");
+        change_all(&server).await;
+        let renewal = || Request::post(format!("/snapshots/{id}/renew"), r#"{"ttl":30}"#);
+        for _ in 0..3 {
+            sleep(Duration::from_secs(20)).await;
+            server.send_request(&renewal()).await.assert_status(204);
+        }
+        let rest = get(&format!("after=p1&snapshot={id}")).await;
+        assert_eq!([&rest[rows][0]["key"], &rest[rows][1]["key"]], ["p2", "p3"]);
+
+        let closed = server
+            .send_request(&Request::delete(format!("/snapshots/{id}")))
+            .await;
+        closed.assert_status(204);
+        assert_eq!(
+            refusal(&server, renewal()).await,
+            (410, json!("snapshot_ended"))
+        );
+    }
+}

@@ -6,7 +6,7 @@
 //! Database            routing keys to shards, waiting for locked keys, expiry, listings, sessions, loading prefixes
 //!   transactions        two-phase commit over several shards
 //!   snapshots           one moment of a prefix, for any number of reads
-//!   backup              one moment of all shards, as a stream
+//!   backup              a snapshot of all keys, as a stream
 //!   watch               the committed changes, as streams
 //!     Shards              the interface of the shards
 //!       trandb-local        one process: a lock and a function call
@@ -42,7 +42,9 @@ pub mod watch;
 
 pub use self::{
     cluster_admin::ClusterAdmin,
-    database::{Database, PresentKeys, ReadSet, ShownTtl, StaleRead, ValueWithTtl, Written},
+    database::{
+        Database, Hold, PresentKeys, ReadSet, ShownTtl, Source, StaleRead, ValueWithTtl, Written,
+    },
     error::Error,
     shards::Shards,
 };

@@ -136,7 +136,7 @@ pub use contention::{
 pub use layout::{Layout, ShardId, Share, Slot, Split, route};
 pub use limits::{Limit, Limits};
 pub use log_time::{LogTime, Stamp};
-pub use shard::{BackupPage, InvalidSnapshot, MemoryUse, Shard, SnapshotCursor, SnapshotRestorer};
+pub use shard::{InvalidSnapshot, MemoryUse, Shard, SnapshotCursor, SnapshotRestorer};
 pub use store::{entry::VersionedValue, prefix_search::prefixes_of};
 pub use trandb_common::{
     InvalidTransaction, Mutation, MutationError, TransactionId, TransactionOps, Ttl, Update,

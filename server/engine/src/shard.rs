@@ -5,7 +5,7 @@
 //! | `Put` | any lock on the key | nothing changes | new value, new version |
 //! | `Delete` | any lock on the key | nothing changes | no value; the counter grows if there was one |
 //! | read | an exclusive lock | | the value and its version, or none |
-//! | list, count | never: the reader first waits for the range's [prepared writes](crate::Query::PreparedWriters) | | |
+//! | list, count | never: the reader [confirms](crate::Query::ConfirmMark) its result, or waits for [prepared writes](crate::Query::PreparedWriters) | | |
 //!
 //! `participant` handles transactions that another shard decides, `home` those that this shard
 //! decides. `predicates` evaluates conditions and ranges for both. `mutations` has the other
@@ -29,6 +29,7 @@ use crate::{
     store::{
         entry::{Entry, entry_bytes},
         key_map::KeyMap,
+        recent_changes::RecentChanges,
         session_tables::{SessionDeadlines, SessionMembers},
     },
     transactions::{attempts::Attempts, outcomes::Outcomes},
@@ -55,14 +56,13 @@ mod time;
 mod views;
 mod visible;
 
-pub use self::{
-    backup::BackupPage,
-    memory::MemoryUse,
-    snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer},
-};
 use self::{
     backup::RunningBackup, claims::Claims, fingerprint::Fingerprint, home::RecordOutcome,
     split::Splits, split_copy::SplitCopy, views::Views,
+};
+pub use self::{
+    memory::MemoryUse,
+    snapshot::{InvalidSnapshot, SnapshotCursor, SnapshotRestorer},
 };
 
 /// The state of one shard.
@@ -81,8 +81,6 @@ pub struct Shard {
     attempts: Attempts,
     outcomes: Outcomes,
     backup: Option<RunningBackup>,
-    /// The steady time of the backup's lock, from which it counts times to live. It is no part of the replicated state.
-    backup_moment: Option<LogTime>,
     views: Views,
     sessions: SessionDeadlines,
     members: SessionMembers,
@@ -103,6 +101,7 @@ pub struct Shard {
     /// The latest keys whose deadline changed without a new value, each paired with the shard's counter at that time.
     /// They are not replicated state.
     retimed: VecDeque<(u64, Key)>,
+    recent: RecentChanges,
     /// The memory of the entries if none were packed, in bytes.
     bytes: u64,
     /// The fingerprint of the entries; `None` if it is not maintained.
@@ -158,7 +157,6 @@ impl Shard {
             attempts: Attempts::default(),
             outcomes: Outcomes::new(budget),
             backup: None,
-            backup_moment: None,
             views: Views::new(),
             sessions: SessionDeadlines::default(),
             members: SessionMembers::default(),
@@ -171,6 +169,7 @@ impl Shard {
             command_note: None,
             newest_removed: 0,
             retimed: VecDeque::new(),
+            recent: RecentChanges::default(),
             bytes: 0,
             fingerprint: None,
         }
@@ -518,8 +517,7 @@ impl Shard {
         if let Err(failed) = self.check_write(key, condition) {
             return failed;
         }
-        if self.unset(key) {
-            self.counter += 1;
+        if self.unset(key, self.counter + 1) {
             self.log_changes(RecordKind::Local, |_| vec![KeyChange::Delete(key.clone())]);
         }
         Reply::Deleted
@@ -532,6 +530,7 @@ impl Shard {
         if let Some(copy) = &mut self.copy {
             copy.note_key(key);
         }
+        self.recent.record(key.as_bytes(), self.counter);
         let mut is_new_value = true;
         self.entries.insert(key, value, counter, deadline, |old| {
             // A change of the deadline passes the stored value itself.
@@ -548,8 +547,8 @@ impl Shard {
         }
     }
 
-    /// Removes the value of a key. Returns whether there was one.
-    fn unset(&mut self, key: &Key) -> bool {
+    /// Removes the value of a key, and returns whether there was one. The shard's counter then becomes `counter`.
+    fn unset(&mut self, key: &Key, counter: u64) -> bool {
         if !self.members.is_empty() {
             self.before_change_of_member(key, None);
         }
@@ -557,6 +556,8 @@ impl Shard {
             copy.note_key(key);
         }
         self.entries.remove(key, |old| {
+            self.counter = counter;
+            self.recent.record(key.as_bytes(), counter);
             self.newest_removed = self.newest_removed.max(old.counter);
             uncount(&mut self.bytes, &mut self.fingerprint, key, old.value);
         })

@@ -8,8 +8,8 @@ use trandb_common::{
     wire::transaction::FailedCheck,
 };
 use trandb_database::{
-    self as database, backup::BackupError, cluster_admin::AdminError, shards::ShardError,
-    transactions, watch::WatchError,
+    self as database, backup::BackupError, cluster_admin::AdminError, transactions,
+    watch::WatchError,
 };
 use trandb_engine::{ClaimRefusal, ViewError};
 
@@ -271,12 +271,14 @@ impl From<transactions::Error> for Rejection {
 impl From<BackupError> for Rejection {
     fn from(error: BackupError) -> Self {
         let (code, remedy) = match error {
-            BackupError::InProgress => (ErrorCode::Overloaded, " Try again later."),
-            BackupError::Shard(ShardError::DiskFull) => (
+            BackupError::InProgress | BackupError::TooManySnapshots => {
+                (ErrorCode::Overloaded, " Try again later.")
+            }
+            BackupError::DiskFull => (
                 ErrorCode::DiskFull,
                 " Try again when a snapshot has shortened the log. If that lasts, free some space.",
             ),
-            BackupError::LockTimeout | BackupError::Lost | BackupError::Shard(_) => {
+            BackupError::Unavailable | BackupError::Lost => {
                 (ErrorCode::ShardUnavailable, " Try again.")
             }
         };

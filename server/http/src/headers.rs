@@ -17,7 +17,10 @@ use trandb_engine::{Condition, Tags};
 use super::rejection::Rejection;
 
 /// All values of a header. For a request's few headers a scan is faster than hashing one name.
-fn header_values(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &HeaderValue> {
+pub(crate) fn header_values(
+    headers: &HeaderMap,
+    name: HeaderName,
+) -> impl Iterator<Item = &HeaderValue> {
     headers
         .iter()
         .filter_map(move |(given, value)| (*given == name).then_some(value))
@@ -207,7 +210,7 @@ pub fn session_unsupported() -> Rejection {
     )
 }
 
-/// Converts the precondition of a write with an id or a session into a check of one version.
+/// Converts the precondition of a write with an id, a session or a lock into a check of one version.
 ///
 /// # Errors
 ///
@@ -216,19 +219,17 @@ pub fn session_unsupported() -> Rejection {
     clippy::option_option,
     reason = "no condition, an absent key and a version are three cases"
 )]
-pub fn single_version(
-    preconditions: Preconditions,
-    has_id: bool,
-) -> Result<Option<Option<Version>>, Rejection> {
+pub fn single_version(preconditions: Preconditions) -> Result<Option<Option<Version>>, Rejection> {
     let condition = preconditions.condition;
     match (condition.if_match, condition.if_none_match) {
         (None, None) => Ok(None),
         (None, Some(Tags::Any)) => Ok(Some(None)),
         (Some(Tags::OneOf(versions)), None) if versions.len() == 1 => Ok(Some(Some(versions[0]))),
         _ => {
-            let rejection = invalid_header(
-                &if has_id { IDEMPOTENCY_KEY } else { SESSION },
-                "can only be combined with If-Match of one version or with If-None-Match: *",
+            let rejection = Rejection::new(
+                ErrorCode::InvalidHeader,
+                "Idempotency-Key, Trandb-Session and Trandb-Lock can only be combined with If-Match of one version or \
+                 with If-None-Match: *.",
             );
             Err(match preconditions.unmatchable {
                 Some(why) => rejection.with_detail(why.advice()),

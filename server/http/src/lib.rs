@@ -14,6 +14,7 @@ mod etag;
 pub mod event_chunks;
 pub mod faults;
 pub mod headers;
+pub mod held_locks;
 mod id_path;
 pub mod in_flight;
 pub mod json;

@@ -36,6 +36,7 @@ impl ListRequest {
             "session_ttl",
             "consistent",
             "snapshot",
+            "hold",
             "delimiter",
         ];
         let (delimiters, others): (Vec<_>, Vec<_>) = query::pairs(query, names)?
@@ -48,6 +49,7 @@ impl ListRequest {
             session_ttl,
             consistent,
             snapshot,
+            hold,
             _,
         ] = query::once_each(others, names)?;
         Ok(Self {
@@ -56,7 +58,7 @@ impl ListRequest {
                 reverse: query::flag("reverse", reverse.as_deref())?,
                 ..parse_range(range)?
             },
-            moment: Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
+            moment: Moment::parse([&consistent, &snapshot, &hold].map(Option::as_deref))?,
             shown: if query::flag("session_ttl", session_ttl.as_deref())? {
                 ShownTtl::OfCopy
             } else {
@@ -160,6 +162,9 @@ mod tests {
             "start=",
             "consistent=yes",
             "snapshot=7",
+            "hold=0",
+            "hold=86401",
+            "hold=1&consistent=false",
         ] {
             assert!(parse(query).is_err(), "{query}");
         }

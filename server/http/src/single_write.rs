@@ -1,4 +1,4 @@
-//! Carries out the write of one key: as a plain command, or as a transaction if it has an id or a session.
+//! Carries out the write of one key: as a plain command, or as a transaction if it has an id, a session or a lock.
 
 use http::HeaderMap;
 use trandb_common::{
@@ -11,20 +11,23 @@ use trandb_security::Principal;
 use crate::{
     commit::session_failure,
     headers::{self, Preconditions, Unmatchable},
+    held_locks,
     rejection::Rejection,
 };
 
 /// The headers that turn the write of one key into a transaction.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Default)]
 pub struct WriteOptions {
     /// The id under which the write takes effect once.
     pub id: Option<TransactionId>,
     /// The session whose end deletes the key.
     pub session: Option<SessionId>,
+    /// The locks that the write needs.
+    pub locks: Vec<Check>,
 }
 
 impl WriteOptions {
-    /// Parses the headers of a write, and checks the client's right to its session. Returns `None` for a plain write.
+    /// Parses the headers of a write, and checks the client's right to its session and its locks. Returns `None` for a plain write.
     ///
     /// Boxed, so that a plain write reserves no space for them.
     pub fn parse(
@@ -39,7 +42,9 @@ impl WriteOptions {
         if let Some(problem) = session.and_then(|session| principal.session_refusal(session)) {
             return Err(problem.into());
         }
-        Ok((id.is_some() || session.is_some()).then(|| Box::new(Self { id, session })))
+        let locks = held_locks::parse(headers, principal)?;
+        let is_plain = id.is_none() && session.is_none() && locks.is_empty();
+        Ok((!is_plain).then(|| Box::new(Self { id, session, locks })))
     }
 }
 
@@ -79,14 +84,20 @@ pub async fn transact<S: Shards>(
     preconditions: Preconditions,
     write: Mutation,
 ) -> Result<Reply, Rejection> {
-    let key = write.key().clone();
+    let (key, id) = (write.key().clone(), options.id);
     let body = to_transaction(options, preconditions, write)?;
     let transaction = transactions::TransactionSpec {
-        id: options.id,
+        id,
         body: body.clone(),
         timeout: LOCK_WAIT_MAX,
     };
-    let (failed, unmet) = match database.transact(transaction).await {
+    let result = database.transact(transaction).await;
+    if let Err(error) = &result
+        && let Some(lost) = Box::pin(held_locks::loss(database, &body, error)).await
+    {
+        return Err(lost);
+    }
+    let (failed, unmet) = match result {
         Ok(transactions::Committed {
             versions, reads, ..
         }) => {
@@ -115,7 +126,7 @@ pub async fn transact<S: Shards>(
         return Err(Rejection::precondition_failed(failed.actual)
             .with_detail("This request changed nothing. Read the key again."));
     }
-    if options.id.is_none() {
+    if id.is_none() {
         // The reply with the failed check was lost.
         return Err(transactions::Error::ShardUnavailable.into());
     }
@@ -127,14 +138,14 @@ pub async fn transact<S: Shards>(
         .into())
 }
 
-/// Converts a write into a transaction of that write, its condition and its session.
+/// Converts a write into a transaction of that write, its condition, its session and its locks.
 fn to_transaction(
     options: WriteOptions,
     preconditions: Preconditions,
     write: Mutation,
 ) -> Result<ValidTransaction, Rejection> {
     let key = write.key().clone();
-    let version = headers::single_version(preconditions, options.id.is_some())?;
+    let version = headers::single_version(preconditions)?;
     let check = version.map(|version| Check {
         key: key.clone(),
         version,
@@ -151,5 +162,7 @@ fn to_transaction(
         writes: vec![write],
     };
     let body = ValidTransaction::with_predicates(operations, predicates);
-    Ok(body.map_err(|error| Problem::from(&error))?)
+    Ok(body
+        .map_err(|error| Problem::from(&error))?
+        .guarded_by(options.locks))
 }

@@ -39,11 +39,12 @@ impl<'a> Staleness<'a> {
         }
         let asks_for_moment = |pair: &&str| {
             pair.starts_with("snapshot=")
+                || pair.starts_with("hold=")
                 || (pair.starts_with("consistent=") && *pair != "consistent=false")
         };
         if is_stale && others.iter().any(asks_for_moment) {
             return Err(query::invalid_query(
-                "A stale read is not of one moment, so it takes neither `snapshot` nor `consistent=true`.",
+                "A stale read is not of one moment, so it takes no `snapshot`, `hold` or `consistent=true`.",
             ));
         }
         Ok((

@@ -444,7 +444,8 @@ impl Shards for LocalShards {
                     | Query::ConfirmRanges { .. }
                     | Query::TransactionStatus(_)
                     | Query::Unresolved { .. }
-                    | Query::BackupPage { .. }
+                    | Query::Mark(_)
+                    | Query::ConfirmMark { .. }
             );
         // A snapshot shows only durable values, but its end may not be durable yet.
         if !may_come_early || matches!(reply, QueryReply::View(Err(_))) {

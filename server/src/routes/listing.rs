@@ -25,9 +25,8 @@ use super::{Call, Inner};
 #[cfg_attr(test, utoipa::path(
     get, path = "/keys", tag = "keys", operation_id = "list",
     summary = "List keys",
-    description = "Keys in byte order, with version, size and time to live. Listing is not transactional: a key \
-        that is created or deleted between two pages may be missing or not. A key that exists throughout is \
-        listed exactly once.",
+    description = "Keys in byte order, with version, size and time to live. A page shows one moment. With `hold` \
+        the further pages can show the same moment.",
     params(
         RangeParameters,
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per page, 100 by default"),
@@ -36,8 +35,10 @@ use super::{Call, Inner};
         ("reverse" = Option<bool>, Query, description = "Begins with the greatest key"),
         ("session_ttl" = Option<bool>, Query, description = "A key of a session has at most the session's time to \
             live as its `ttl`, as it has in a snapshot"),
-        ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
+        ("consistent" = Option<bool>, Query, description = "`false` may mix several moments, and never needs a snapshot"),
         ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
+        ("hold" = Option<u32>, Query, minimum = 1, maximum = 86_400, description = "If further pages follow, opens a \
+            snapshot of this page's moment for so many seconds"),
     ),
     responses((status = 200, description = "A page", body = trandb_common::wire::keys::KeyPage,
         headers(("Cache-Control" = String, description = "`no-store`")))),
@@ -46,7 +47,12 @@ pub(super) async fn list<S: Shards>(call: Call<S>) -> Result<Response, Rejection
     let (database, in_flight) = (&call.inner.database, &call.inner.in_flight);
     let (mut staleness, query) = Staleness::parse(database, call.query()?)?;
     let mut request = ListRequest::parse(&query)?;
-    let ListRequest { moment, shown, .. } = request;
+    let ListRequest {
+        mut moment, shown, ..
+    } = request;
+    if staleness.0.is_some() {
+        moment.consistent = Some(false);
+    }
     default_prefix(&call.inner, moment.snapshot, &mut request.range.prefix).await?;
     let (listing, folders) = request.selection();
     let ranges = readable_ranges(&call.principal, &listing)?;
@@ -58,22 +64,23 @@ pub(super) async fn list<S: Shards>(call: Call<S>) -> Result<Response, Rejection
     in_flight.admit(&mut permit, database, demand).await?;
     let reads = call.gated(ReadSet::Ranges(&ranges), moment.snapshot);
     database.check_loaded(reads).await?;
-    let read = |snapshot| database.list_in(snapshot, &ranges, &folders, shown);
-    let (mut page, consistent) = moment
-        .read(database, &listing, read, |page| page.next.clone())
+    let read = |source| database.list_in(source, &ranges, &folders, shown);
+    let (reader, keys) = ((database, &call.principal), (&*listing.prefix, &*ranges));
+    let (mut page, snapshot) = moment
+        .read(reader, keys, read, |page| page.next.clone())
         .await?;
     database.check_loaded(reads).await?;
-    page.consistent = consistent;
+    (page.consistent, page.snapshot) = (moment.confirmation(), snapshot);
     Ok(staleness.mark(json_response(permit, &page)?))
 }
 
 #[cfg_attr(test, utoipa::path(
     get, path = "/count", tag = "keys", operation_id = "count",
     summary = "Count keys",
-    description = "A key that is created or deleted meanwhile may be counted or not.",
+    description = "The number of keys at one moment.",
     params(
         RangeParameters,
-        ("consistent" = Option<bool>, Query, description = "Reads at one moment, and says whether that succeeded"),
+        ("consistent" = Option<bool>, Query, description = "`false` may mix several moments, and never needs a snapshot"),
         ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
     ),
     responses((status = 200, description = "The number", body = KeyCount,
@@ -84,24 +91,29 @@ pub(super) async fn count<S: Shards>(call: Call<S>) -> Result<Response, Rejectio
     let (mut staleness, query) = Staleness::parse(database, call.query()?)?;
     let names = ["prefix", "start", "end", "after", "consistent", "snapshot"];
     let [range @ .., consistent, snapshot] = query::values(&query, names)?;
-    let (mut range, moment) = (
+    let (mut range, mut moment) = (
         parse_range(range)?,
-        Moment::parse(consistent.as_deref(), snapshot.as_deref())?,
+        Moment::parse([consistent.as_deref(), snapshot.as_deref(), None])?,
     );
+    if staleness.0.is_some() {
+        moment.consistent = Some(false);
+    }
     default_prefix(&call.inner, moment.snapshot, &mut range.prefix).await?;
     let ranges = &readable_ranges(&call.principal, &range)?;
-    let read = |snapshot| database.count_in(snapshot, ranges);
-    let (count, consistent) = if let Some(stale) = &mut staleness.0
+    let read = |source| database.count_in(source, ranges);
+    let count = if let Some(stale) = &mut staleness.0
         && let Some(count) = stale.count(ranges).await?
     {
-        (count, None)
+        count
     } else {
         let reads = call.gated(ReadSet::Ranges(ranges), moment.snapshot);
         database.check_loaded(reads).await?;
-        let counted = moment.read(database, &range, read, |_| None).await?;
+        let (reader, keys) = ((database, &call.principal), (&*range.prefix, &ranges[..]));
+        let (count, _) = moment.read(reader, keys, read, |_| None).await?;
         database.check_loaded(reads).await?;
-        counted
+        count
     };
+    let consistent = moment.confirmation();
     let counted = KeyCount { count, consistent };
     Ok(staleness.mark(json_response(in_flight.empty_permit(), &counted)?))
 }

@@ -1,34 +1,30 @@
-//! `GET /values` and `DELETE /keys`: many keys in one transaction.
+//! `GET /values`: many keys at one moment.
 
 use axum::response::Response;
 use serde::Serialize;
 use trandb_common::{
-    ErrorCode, Key, KeyRange, Mutation, Problem, SnapshotId, TransactionOps,
-    limits::{LIST_LIMIT_MAX, RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
+    Key, KeyRange, Problem, TransactionOps,
+    limits::{RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
     predicate::{Predicates, RangeRead},
-    wire::{
-        keys::{DeletedKeys, KeyValues},
-        ranges::RangePage,
-    },
+    wire::{keys::KeyValues, ranges::RangePage},
 };
 use trandb_database::{
     Database, ReadSet, Shards,
     transactions::{self, Committed, TransactionSpec},
 };
-use trandb_engine::{ListQuery, Page, RangeRow, ValidTransaction, VersionedValue};
+use trandb_engine::{Page, RangeRow, ValidTransaction, VersionedValue};
 use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page, read_bytes},
     commit_request::Format,
-    encode::{encode_read_response, encode_response},
-    headers,
+    encode::encode_read_response,
     list_query::{parse_limit, parse_range},
+    moment::{Moment, no_moment},
     query,
     rejection::Rejection,
     results::Demand,
     staleness::Staleness,
 };
-use trandb_security::Right;
 
 #[cfg(test)]
 use super::tests::openapi_types::{RangeParameters, ValuesSchema};
@@ -45,6 +41,8 @@ use super::{Call, listing::default_prefix, transactions::refusal};
         ("limit" = Option<usize>, Query, minimum = 1, maximum = 10_000, description = "Keys per page of a range, 1,000 by default"),
         ("reverse" = Option<bool>, Query, description = "Begins the range with its greatest key"),
         ("snapshot" = Option<String>, Query, pattern = "^[0-9a-f]{32}$", description = "Reads from this snapshot"),
+        ("hold" = Option<u32>, Query, minimum = 1, maximum = 86_400, description = "If further pages of a range follow, \
+            opens a snapshot of this page's moment for so many seconds"),
     ),
     responses((status = 200, description = "The values", body = ValuesSchema,
         headers(("Cache-Control" = String, description = "`no-store`"))),
@@ -53,7 +51,8 @@ use super::{Call, listing::default_prefix, transactions::refusal};
 pub(super) async fn get<S: Shards>(call: Call<S>) -> Result<Response<ResponseBody>, Rejection> {
     let inner = &call.inner;
     let (mut staleness, query) = Staleness::parse(&inner.database, call.query()?)?;
-    let (operations, mut predicates, snapshot) = parse_read(&query)?;
+    let (operations, mut predicates, moment) = parse_read(&query)?;
+    let (snapshot, mut held) = (moment.snapshot, None);
     if let Some(read) = predicates.range_reads.first_mut() {
         default_prefix(inner, snapshot, &mut read.range.prefix).await?;
     }
@@ -82,7 +81,17 @@ pub(super) async fn get<S: Shards>(call: Call<S>) -> Result<Response<ResponseBod
         (None, None, _) => {
             let reads = call.gated(ReadSet::Transaction(&body), None);
             database.check_loaded(reads).await?;
-            let result = read_now(database, &body).await?;
+            let mut result = read_now(database, &body).await?;
+            let has_next = |page: &Page| page.has_more;
+            if let Some(read) = range.filter(|_| result.1.as_ref().is_some_and(has_next))
+                && let Some(hold) = moment.hold(&call.principal, &read.range.prefix)
+            {
+                result.1 = None;
+                let page = |id| database.snapshots().page(id, read);
+                let holding = database.hold(&read.range.prefix, hold, page, has_next);
+                let (page, snapshot) = holding.await.map_err(no_moment)?;
+                (result.1, held) = (Some(page), snapshot);
+            }
             database.check_loaded(reads).await?;
             result
         }
@@ -92,7 +101,9 @@ pub(super) async fn get<S: Shards>(call: Call<S>) -> Result<Response<ResponseBod
     let bytes = read_bytes(&found, page.as_slice());
     let values = || {
         if let Some(page) = page {
-            Values::Range(range_page(page))
+            let mut page = range_page(page);
+            page.snapshot = held;
+            Values::Range(Box::new(page))
         } else {
             let values = keys.iter().zip(found).map(key_value).collect();
             Values::Keys(KeyValues { values })
@@ -124,20 +135,23 @@ async fn read_now<S: Shards>(
 #[serde(untagged)]
 enum Values {
     Keys(KeyValues),
-    Range(RangePage),
+    Range(Box<RangePage>),
 }
 
-/// Parses the query of `GET /values` into a transaction that only reads, and its snapshot.
-fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<SnapshotId>), Rejection> {
+/// Parses the query of `GET /values` into a transaction that only reads, and its moment.
+fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Moment), Rejection> {
     let names = [
-        "key", "snapshot", "prefix", "start", "end", "after", "limit", "reverse",
+        "key", "snapshot", "prefix", "start", "end", "after", "limit", "reverse", "hold",
     ];
     let (keys, others): (Vec<_>, Vec<_>) = query::pairs(query, names)?
         .into_iter()
         .partition(|(name, _)| *name == 0);
-    let [_, snapshot, range @ .., limit, reverse] = query::once_each(others, names)?;
+    let [_, snapshot, range @ .., limit, reverse, hold] = query::once_each(others, names)?;
     let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
-    let names_range = range.iter().chain([&limit, &reverse]).any(Option::is_some);
+    let names_range = range
+        .iter()
+        .chain([&limit, &reverse, &hold])
+        .any(Option::is_some);
     // A snapshot alone stands for its range.
     let is_range = names_range || (keys.is_empty() && snapshot.is_some());
     if keys.is_empty() != is_range {
@@ -165,96 +179,8 @@ fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Option<Snapsho
     Ok((
         operations,
         predicates,
-        query::snapshot(snapshot.as_deref())?,
+        Moment::parse([None, snapshot.as_deref(), hold.as_deref()])?,
     ))
-}
-
-#[cfg_attr(test, utoipa::path(
-    delete, path = "/keys", tag = "keys", operation_id = "delete_many",
-    summary = "Delete the keys of a prefix or a range",
-    description = "Lists the first `limit` keys, and deletes those in one transaction. Repeat it until `remaining` is 0.",
-    params(
-        RangeParameters,
-        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000, description = "Keys per request, 1,000 by default"),
-        ("dry_run" = Option<bool>, Query, description = "Deletes nothing, and counts the keys as `remaining`"),
-        ("all" = Option<bool>, Query, description = "Confirms a deletion without `prefix`, `start` and `end`"),
-    ),
-    responses((status = 200, description = "The result of this step", body = DeletedKeys,
-        headers(("Cache-Control" = String, description = "`no-store`")))),
-))]
-pub(super) async fn delete<S: Shards>(call: Call<S>) -> Result<Response<ResponseBody>, Rejection> {
-    let (inner, query) = (&call.inner, call.query()?);
-    headers::reject_write_options(&call.head.headers)?;
-    let (range, is_dry_run) = parse_deletion(query)?;
-    if let Some(problem) = call.principal.prefix_refusal(Right::Update, &range.prefix) {
-        return Err(problem.into());
-    }
-    let database = &inner.database;
-    let demand = (!is_dry_run).then(|| Demand::of_listing(&range));
-    let mut permit = inner.in_flight.empty_permit();
-    inner.in_flight.admit(&mut permit, database, demand).await?;
-    let listed = if is_dry_run {
-        Vec::new()
-    } else {
-        database.list(range.clone()).await?.keys
-    };
-    let last = listed.last().map(|last| last.key.clone());
-    // Counted first: an error after the deletion would wrongly say that nothing has changed.
-    let remaining = database
-        .count(ListQuery {
-            after: last.clone().or(range.after),
-            ..range
-        })
-        .await?;
-    let result = DeletedKeys {
-        deleted: listed.len() as u64,
-        remaining,
-        next: last.filter(|_| remaining > 0),
-    };
-    if !listed.is_empty() {
-        let writes = listed
-            .into_iter()
-            .map(|row| Mutation::Delete { key: row.key })
-            .collect();
-        let operations = TransactionOps {
-            writes,
-            ..TransactionOps::default()
-        };
-        let body = ValidTransaction::new(operations).map_err(|error| Problem::from(&error))?;
-        let deleted = database.transact(without_id(body)).await;
-        deleted.map_err(|error| match error {
-            transactions::Error::Unknown { .. } => deletion_unknown(),
-            error => error.into(),
-        })?;
-    }
-    Ok(encode_response(&inner.in_flight, &result))
-}
-
-pub(super) fn deletion_unknown() -> Rejection {
-    Rejection::new(
-        ErrorCode::OutcomeUnknown,
-        "The keys of this step may have been deleted. Send the request again.",
-    )
-}
-
-/// Returns the range of one step, and whether it is a dry run.
-fn parse_deletion(query: &str) -> Result<(ListQuery, bool), Rejection> {
-    let names = ["prefix", "start", "end", "after", "limit", "dry_run", "all"];
-    let [range @ .., limit, dry_run, all] = query::values(query, names)?;
-    let range = ListQuery {
-        limit: parse_limit(limit.as_deref(), LIST_LIMIT_MAX, LIST_LIMIT_MAX)?,
-        ..parse_range(range)?
-    };
-    // An unset variable in a script must not empty the database.
-    if !query::flag("all", all.as_deref())?
-        && range.prefix.is_empty()
-        && range.start.is_none()
-        && range.before.is_none()
-    {
-        let detail = "Name a `prefix`, or confirm the deletion of all keys with `all=true`. This request changed nothing.";
-        return Err(query::invalid_query(detail));
-    }
-    Ok((range, query::flag("dry_run", dry_run.as_deref())?))
 }
 
 pub(super) fn without_id(body: ValidTransaction) -> TransactionSpec {

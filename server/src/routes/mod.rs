@@ -23,6 +23,7 @@ mod many_keys;
 mod metrics;
 mod ops;
 mod page;
+mod range_deletion;
 mod readiness;
 mod reset;
 mod sessions;
@@ -323,7 +324,7 @@ impl<S: Shards> Service for App<S> {
     ) -> impl Future<Output = Result<Reply, Rejection>> + Send {
         let options = WriteOptions {
             id: Some(id),
-            session: None,
+            ..WriteOptions::default()
         };
         single_write::transact(
             &self.inner.database,

@@ -1,13 +1,13 @@
-//! `GET /snapshots`, `POST /snapshots` and `DELETE /snapshots/{id}`.
+//! `/snapshots`: lists, opens, renews and closes snapshots.
 
 use axum::body::Body;
 use http::{Response, StatusCode};
 use trandb_common::{
+    SnapshotId,
     limits::{SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX},
-    wire::snapshots::{OpenedSnapshot, SnapshotRequest},
+    wire::snapshots::{OpenedSnapshot, SnapshotRenewal, SnapshotRequest},
 };
-use trandb_database::ReadSet;
-use trandb_database::{Error, Shards, watch::cursor_text};
+use trandb_database::{Error, ReadSet, Shards, watch::cursor_text};
 use trandb_engine::ViewError;
 use trandb_http::{
     ResponseBody,
@@ -16,7 +16,7 @@ use trandb_http::{
     id_in_path, json, query,
     rejection::Rejection,
 };
-use trandb_security::Right;
+use trandb_security::{Principal, Right};
 
 use super::Call;
 
@@ -68,6 +68,34 @@ pub(super) async fn open<S: Shards>(
 }
 
 #[cfg_attr(test, utoipa::path(
+    post, path = "/snapshots/{id}/renew", tag = "snapshots", operation_id = "renew_snapshot",
+    summary = "Keep a snapshot open",
+    params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the snapshot")),
+    request_body(content = SnapshotRenewal, content_type = "application/json"),
+    responses((status = 204, description = "The snapshot is renewed")),
+))]
+pub(super) async fn renew<S: Shards>(call: Call<S>, body: Body) -> Result<StatusCode, Rejection> {
+    let (snapshots, snapshot) = (call.inner.database.snapshots(), id_in_path(&call.head)?);
+    let options: SnapshotRenewal = call.read_options(body, r#"{"ttl":60}"#).await?;
+    let ttl = json::ttl_option(options.ttl, SNAPSHOT_TTL_DEFAULT, SNAPSHOT_TTL_MAX)?;
+    authorize(
+        &call.principal,
+        snapshot,
+        &snapshots.prefix(snapshot).await?,
+    )?;
+    snapshots.renew(snapshot, ttl).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Refuses a client that neither owns `snapshot` nor may read all keys with its `prefix`.
+fn authorize(principal: &Principal, snapshot: SnapshotId, prefix: &str) -> Result<(), Rejection> {
+    match principal.prefix_refusal(Right::Read, prefix) {
+        Some(problem) if !snapshot.is_owned_by(principal.session_owner()) => Err(problem.into()),
+        _ => Ok(()),
+    }
+}
+
+#[cfg_attr(test, utoipa::path(
     delete, path = "/snapshots/{id}", tag = "snapshots", operation_id = "end_snapshot",
     summary = "End a snapshot",
     params(("id" = String, Path, pattern = "^[0-9a-f]{32}$", description = "Id of the snapshot")),
@@ -76,10 +104,10 @@ pub(super) async fn open<S: Shards>(
 pub(super) async fn end<S: Shards>(call: Call<S>) -> Result<StatusCode, Rejection> {
     let (snapshots, snapshot) = (call.inner.database.snapshots(), id_in_path(&call.head)?);
     match snapshots.prefix_of_remains(snapshot).await {
-        Ok(prefix) => match call.principal.prefix_refusal(Right::Read, &prefix) {
-            Some(problem) => return Err(problem.into()),
-            None => snapshots.end(snapshot).await?,
-        },
+        Ok(prefix) => {
+            authorize(&call.principal, snapshot, &prefix)?;
+            snapshots.end(snapshot).await?;
+        }
         Err(Error::Snapshot(ViewError::Ended)) => {}
         Err(error) => return Err(error.into()),
     }

@@ -24,7 +24,8 @@ use trandb_security::Audience;
 
 use super::{
     Inner, activity, admin, backup, claims, diagnostics, listing, many_keys, metrics, ops, page,
-    readiness, reset, sessions, slow, snapshots, transactions, updates, watch, watch_tickets,
+    range_deletion, readiness, reset, sessions, slow, snapshots, transactions, updates, watch,
+    watch_tickets,
 };
 
 /// Generates everything from rows of the form `path { method module::handler [error codes] }`.
@@ -90,12 +91,12 @@ routes! {
                 InvalidKey InvalidUtf8 InvalidHeader InvalidQuery MalformedBody RequestTimeout
                 PreconditionFailed ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused
                 LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
-                Conflict
+                Conflict LockLost
             ]
             delete keys::delete [
                 InvalidKey InvalidUtf8 InvalidHeader InvalidQuery PreconditionFailed
                 KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded NotReady
-                ShardUnavailable OutcomeUnknown DiskFull
+                ShardUnavailable OutcomeUnknown DiskFull LockLost
             ]
         }
     }
@@ -105,33 +106,33 @@ routes! {
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
                 NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger IntegerOverflow
-                Conflict
+                Conflict LockLost
             ]
         }
         "/keys/{key}/append" {
             post updates::append [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull Conflict
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull Conflict LockLost
             ]
         }
         "/keys/{key}/max" {
             post updates::max [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger Conflict
+                NotReady ShardUnavailable OutcomeUnknown DiskFull MemoryFull NotAnInteger Conflict LockLost
             ]
         }
         "/keys/{key}/ttl" {
             post updates::set_ttl [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound
+                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound LockLost
             ]
             delete updates::persist [
                 InvalidKey InvalidUtf8 InvalidQuery MalformedBody RequestTimeout PreconditionFailed
                 ValueTooLarge KeyTooLongInPath UnsupportedMediaType IdReused LockTimeout Overloaded
-                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound
+                NotReady ShardUnavailable OutcomeUnknown DiskFull KeyNotFound LockLost
             ]
         }
         "/transactions" {
@@ -139,7 +140,7 @@ routes! {
                 InvalidKey InvalidHeader InvalidQuery MalformedBody DuplicateKey EmptyTransaction
                 KeyTooLongInBody RequestTimeout Conflict ValueTooLarge TransactionTooLarge
                 UnsupportedMediaType IdReused LockTimeout Overloaded NotReady ShardUnavailable
-                OutcomeUnknown MemoryFull DiskFull KeyNotFound NotAnInteger IntegerOverflow
+                OutcomeUnknown MemoryFull DiskFull KeyNotFound NotAnInteger IntegerOverflow LockLost
             ]
         }
         "/transactions/{id}" {
@@ -154,13 +155,13 @@ routes! {
             ]
         }
         "/keys" {
-            get listing::list [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable]
-            delete many_keys::delete [
-                InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
+            get listing::list [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
+            delete range_deletion::delete [
+                LockLost InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable OutcomeUnknown MemoryFull DiskFull
             ]
         }
         "/count" {
-            get listing::count [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable]
+            get listing::count [InvalidQuery CursorExpired LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
         }
         "/values" {
             get many_keys::get [
@@ -180,6 +181,12 @@ routes! {
         }
         "/snapshots/{id}" {
             delete snapshots::end [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable DiskFull]
+        }
+        "/snapshots/{id}/renew" {
+            post snapshots::renew [
+                InvalidQuery MalformedBody RequestTimeout ValueTooLarge CursorExpired LockTimeout Overloaded NotReady
+                ShardUnavailable
+            ]
         }
         "/sessions" {
             get sessions::list [InvalidQuery LockTimeout Overloaded NotReady ShardUnavailable]
@@ -347,6 +354,7 @@ pub(super) fn audience(template: &str) -> Audience {
         | "/watch/tickets"
         | "/snapshots"
         | "/snapshots/{id}"
+        | "/snapshots/{id}/renew"
         | "/sessions"
         | "/sessions/{id}"
         | "/sessions/{id}/renew"

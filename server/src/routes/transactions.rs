@@ -21,10 +21,10 @@ use trandb_database::{
 use trandb_engine::ValidTransaction;
 use trandb_http::{
     HandlerFuture, RequestBody, ResponseBody,
-    commit::{response, result_bytes},
+    commit::{rejection, response, result_bytes},
     commit_request::{Acknowledged, CommitHead, parse_body, parse_commit_head, reject_query},
     encode::{encode_read_response, encode_response, encode_write_response},
-    headers,
+    headers, held_locks,
     in_flight::Permit,
     rejection::{Rejection, with_receipt},
     results::Demand,
@@ -69,11 +69,13 @@ pub(super) async fn commit<S: Shards>(
 ) -> Result<Response<ResponseBody>, Rejection> {
     reject_query(request.uri().query())?;
     let head = parse_commit_head(request.headers())?;
+    let locks = held_locks::parse(request.headers(), &principal)?;
     let audited = request.extensions().get::<AuditedClaim>().cloned();
     let mut body = request.into_body();
     let (bytes, permit) = read_body(&inner, &mut body).await?;
-    let parsed = parse_body(head, &bytes)?;
+    let mut parsed = parse_body(head, &bytes)?;
     drop(bytes);
+    parsed.0.body = parsed.0.body.guarded_by(locks);
     if let Some((audited, (claim, action))) = audited.zip(claim_change(&parsed.0)) {
         audited.get_or_init(|| (claim.clone(), action));
     }
@@ -160,7 +162,10 @@ async fn run<S: Shards>(
             let bytes = result_bytes(&committed);
             encode_read_response(permit, format, bytes, || response(&body, committed))
         }
-        Err(error) => Err(trandb_http::commit::rejection(&body, has_id, error).counted(in_flight)),
+        Err(error) => {
+            let lost = Box::pin(held_locks::loss(&inner.database, &body, &error)).await;
+            Err(lost.unwrap_or_else(|| rejection(&body, has_id, error).counted(in_flight)))
+        }
     };
     with_receipt(response, receipt)
 }

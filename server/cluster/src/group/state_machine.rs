@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use trandb_database::protocol::ProtocolVersion;
 use trandb_engine::{
     Command, InvalidSnapshot, Reply, ResolveScope, Shard, SnapshotCursor, SnapshotRestorer,
-    TransactionOps, ViewStep,
+    TransactionOps,
 };
 
 use crate::ids::{Epoch, NodeId};
@@ -219,12 +219,7 @@ impl StateMachine for Shard {
             }
             Command::Batch(batch) => batch.bytes(),
             Command::Split(step) => usize::try_from(step.bytes()).unwrap_or(usize::MAX / 2),
-            Command::View(view) => match &view.step {
-                ViewStep::Lock { prefix, .. } | ViewStep::LockWithAge { prefix, .. } => {
-                    prefix.len()
-                }
-                ViewStep::Open(_) | ViewStep::End | ViewStep::Extend(_) => 0,
-            },
+            Command::View(view) => view.step.locked_prefix().map_or(0, str::len),
             Command::Finalize(_)
             | Command::Session(_)
             | Command::Dequeue { .. }

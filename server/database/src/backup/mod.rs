@@ -1,6 +1,6 @@
 //! Backups: all entries at one moment, read while writes go on.
 //!
-//! A [`BackupReader`] takes the shards through the [steps](trandb_engine::BackupStep) of a backup.
+//! A [`BackupReader`] pages through a [snapshot](crate::snapshots) of all keys.
 //! [`encode`] turns it into the bytes of a file, for `GET /backup` and for
 //! [regular backups](crate::regular_backups).
 

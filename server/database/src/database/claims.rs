@@ -10,7 +10,7 @@ use super::Database;
 use crate::{
     error::Error,
     protocol::UNSETTLED_CLAIMS,
-    shards::{Shards, in_one_layout},
+    shards::{ShardQueries as _, Shards, in_one_layout},
     sync::{Instant, timeout_at},
 };
 
@@ -41,8 +41,7 @@ impl<S: Shards> Database<S> {
         shard: ShardId,
         deadline: Instant,
     ) -> Result<(Vec<Claim>, Option<Claim>), Error> {
-        let cluster = self.shards.cluster_admin();
-        if cluster.is_some_and(|it| it.protocol() < UNSETTLED_CLAIMS) {
+        if !self.shards.speak(UNSETTLED_CLAIMS) {
             return Ok((self.claims_of(shard, deadline).await?, None));
         }
         match (self.shards.query(shard, &Query::UnsettledClaims, deadline)).await? {

@@ -7,6 +7,7 @@ mod claims;
 mod expiry;
 mod key_wait;
 mod loading;
+mod one_moment;
 mod present_keys;
 mod ranges;
 mod session_deletion;
@@ -34,7 +35,13 @@ use trandb_engine::{
 use trandb_trace::{Instrument as _, Stage};
 
 use self::{key_wait::KeyWait, loading::LoadView, session_deletion::SessionDeletions};
-pub use self::{loading::ReadSet, present_keys::PresentKeys, ranges::ShownTtl, stale::StaleRead};
+pub use self::{
+    loading::ReadSet,
+    one_moment::Hold,
+    present_keys::PresentKeys,
+    ranges::{ShownTtl, Source},
+    stale::StaleRead,
+};
 use crate::{
     backup::{BackupError, BackupReader},
     cluster_admin::ClusterAdmin,
@@ -377,7 +384,7 @@ impl<S: Shards> Database<S> {
 
     /// Fixes one moment of all shards, and returns the reader of its entries.
     pub async fn begin_backup(&self) -> Result<BackupReader<S>, BackupError> {
-        BackupReader::begin(&self.shards, self.transactions.context()).await
+        BackupReader::begin(&self.snapshots).await
     }
 
     /// Runs a transaction atomically.

@@ -7,7 +7,7 @@ use trandb_engine::{Limit, ViewError};
 
 use crate::{
     Database, Error, Shards,
-    snapshots::{LeasedSnapshot, Snapshots},
+    snapshots::{LeasedSnapshot, Purpose, Snapshots},
     watch::{self, Selection, WatchError, Watcher},
 };
 
@@ -45,7 +45,10 @@ impl<S: Shards> Database<S> {
             .open_topic(selection)
             .await
             .or(Err(Error::ShardUnavailable))?;
-        let snapshot = self.snapshots.open_leased(range.prefix.clone()).await?;
+        let snapshot = self
+            .snapshots
+            .open_leased(range.prefix.clone(), Purpose::Watch)
+            .await?;
         let watcher = self
             .watches
             .begin(selection, Some(snapshot.cursor.clone()))

@@ -1,19 +1,14 @@
 //! Listings and counts over all shards, or over the shard of one partition.
 //!
-//! Each read sees all writes that were answered before it began: it passes the
-//! [commit barrier](crate::commit_barrier) first. Deletions by prefix and exports consist of these reads.
-//!
-//! The shards are read one after another, so a result is not of one moment, unless it is read from a snapshot.
-//! [`Database::at_one_moment`] first tries without one: it reads, and then asks the change logs whether the range has
-//! stood still. That costs writers nothing. The logs do not show that a key has fallen due, so all shards and all ranges
-//! of a read get the same time.
+//! The shards are read one after another, so `one_moment` has to confirm a result, unless it is read from a snapshot.
+//! All shards and all ranges of a read get the same time, at which due keys are left out.
 
 use std::{sync::OnceLock, time::Duration};
 
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 use trandb_common::{
-    Key, SnapshotId, Ttl,
+    SnapshotId,
     limits::LOCK_WAIT_MAX,
     wire::keys::{KeyInfo, KeyPage},
 };
@@ -23,20 +18,9 @@ use trandb_engine::{
 };
 
 use crate::{
-    Database, Error, Shards,
-    commit_barrier::await_commits,
-    first_keys::keep_first_keys,
-    shards::{ShardQueries as _, in_one_layout},
-    snapshots::LEASE,
-    sync::Instant,
-    watch,
+    Database, Error, Shards, commit_barrier::await_commits, first_keys::keep_first_keys,
+    shards::in_one_layout, sync::Instant,
 };
-
-/// The longest wait for a snapshot. A client gets a result that is not of one moment before its own timeout.
-const CONSISTENT_OPEN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The lifetime of the change logs for one read.
-const CONSISTENT_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The longest wait for a release before a shard is asked again about its due keys.
 const KEPT_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -50,8 +34,20 @@ pub enum ShownTtl {
     OfCopy,
 }
 
+/// The state that a listing or a count reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The present keys, with all writes that were answered before the read began. It passes the
+    /// [commit barrier](crate::commit_barrier) first.
+    Present,
+    /// The present keys at this time, without any wait. The reader confirms the result.
+    Unconfirmed(LogTime),
+    /// A snapshot.
+    Snapshot(SnapshotId),
+}
+
 /// The time of a read. The first range sets it, after its commit barrier.
-type ReadTime = OnceLock<LogTime>;
+struct ReadTime(Source, OnceLock<LogTime>);
 
 impl<S: Shards> Database<S> {
     /// Returns a page of keys from all shards.
@@ -59,8 +55,13 @@ impl<S: Shards> Database<S> {
     /// Any shard may contain the whole page, so each is asked for a full page, but only for keys before
     /// the last one found so far. With n shards, about log n pages are read in total.
     pub async fn list(&self, listing: ListQuery) -> Result<KeyPage, Error> {
-        self.list_in(None, &[listing], &Folders::default(), ShownTtl::Own)
-            .await
+        self.list_in(
+            Source::Present,
+            &[listing],
+            &Folders::default(),
+            ShownTtl::Own,
+        )
+        .await
     }
 
     async fn list_shards(
@@ -71,9 +72,7 @@ impl<S: Shards> Database<S> {
         shown: ShownTtl,
         time: &ReadTime,
     ) -> Result<Vec<ListedEntry>, Error> {
-        await_commits(self.shards(), &listing, LOCK_WAIT_MAX).await?;
-        listing.now = *time.get_or_init(|| self.now());
-        self.settle_expiries(layout, &listing).await?;
+        self.prepare_read(layout, &mut listing, time).await?;
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         let mut keys = Vec::new();
         for shard in layout.shards_of(&listing.prefix) {
@@ -95,17 +94,17 @@ impl<S: Shards> Database<S> {
         Ok(keys)
     }
 
-    /// Like [`list`](Self::list), for `ranges` that follow each other and share one limit, and from a snapshot if
-    /// there is one. A snapshot always has the times of copies.
+    /// Like [`list`](Self::list), for `ranges` that follow each other and share one limit. A snapshot always has
+    /// the times of copies.
     pub async fn list_in(
         &self,
-        snapshot: Option<SnapshotId>,
+        source: Source,
         ranges: &[ListQuery],
         folders: &Folders,
         shown: ShownTtl,
     ) -> Result<KeyPage, Error> {
         let limit = ranges.first().map_or(0, |first| first.limit);
-        let (time, mut keys) = (ReadTime::new(), Vec::<ListedEntry>::new());
+        let (time, mut keys) = (ReadTime(source, OnceLock::new()), Vec::<ListedEntry>::new());
         for range in ranges {
             let mut rest = ListQuery {
                 limit: limit - keys.len(),
@@ -115,7 +114,7 @@ impl<S: Shards> Database<S> {
             if let Some(last) = keys.last() {
                 folders.skip_past(&last.key, &mut rest);
             }
-            keys.extend(if let Some(snapshot) = snapshot {
+            keys.extend(if let Source::Snapshot(snapshot) = source {
                 self.snapshots.list(snapshot, &rest, folders).await?
             } else {
                 let list = |layout| self.list_shards(layout, rest.clone(), folders, shown, &time);
@@ -128,15 +127,11 @@ impl<S: Shards> Database<S> {
         Ok(key_page(keys, limit, folders))
     }
 
-    /// Like [`count`](Self::count), for several `ranges`, and from a snapshot if there is one.
-    pub async fn count_in(
-        &self,
-        snapshot: Option<SnapshotId>,
-        ranges: &[ListQuery],
-    ) -> Result<u64, Error> {
-        let (time, mut count) = (ReadTime::new(), 0);
+    /// Like [`count`](Self::count), for several `ranges`.
+    pub async fn count_in(&self, source: Source, ranges: &[ListQuery]) -> Result<u64, Error> {
+        let (time, mut count) = (ReadTime(source, OnceLock::new()), 0);
         for range in ranges {
-            count += if let Some(snapshot) = snapshot {
+            count += if let Source::Snapshot(snapshot) = source {
                 self.snapshots.count(snapshot, range).await?
             } else {
                 let counting = |layout| self.count_shards(layout, range.clone(), &time);
@@ -148,7 +143,7 @@ impl<S: Shards> Database<S> {
 
     /// Returns the number of keys in a range.
     pub async fn count(&self, range: ListQuery) -> Result<u64, Error> {
-        self.count_in(None, &[range]).await
+        self.count_in(Source::Present, &[range]).await
     }
 
     async fn count_shards(
@@ -157,9 +152,7 @@ impl<S: Shards> Database<S> {
         mut range: ListQuery,
         time: &ReadTime,
     ) -> Result<u64, Error> {
-        await_commits(self.shards(), &range, LOCK_WAIT_MAX).await?;
-        range.now = *time.get_or_init(|| self.now());
-        self.settle_expiries(layout, &range).await?;
+        self.prepare_read(layout, &mut range, time).await?;
         let shards = layout.shards_of(&range.prefix);
         let query = Query::Count(range);
         let deadline = Instant::now() + LOCK_WAIT_MAX;
@@ -169,6 +162,22 @@ impl<S: Shards> Database<S> {
             _ => Err(Error::ShardUnavailable),
         };
         try_join_all(counts).await?.into_iter().map(count).sum()
+    }
+
+    /// Sets the time of `range`, and waits until the shards may be read.
+    async fn prepare_read(
+        &self,
+        layout: Layout,
+        range: &mut ListQuery,
+        ReadTime(source, time): &ReadTime,
+    ) -> Result<(), Error> {
+        if let Source::Unconfirmed(now) = *source {
+            range.now = now;
+            return Ok(());
+        }
+        await_commits(self.shards(), range, LOCK_WAIT_MAX).await?;
+        range.now = *time.get_or_init(|| self.now());
+        self.settle_expiries(layout, range).await
     }
 
     /// Returns once a read may leave out the keys that are due at the time of `range`, because no transaction can find
@@ -196,51 +205,6 @@ impl<S: Shards> Database<S> {
         };
         try_join_all(layout.shards_of(&range.prefix).map(settle)).await?;
         Ok(())
-    }
-
-    /// Runs `read`, and again from a snapshot if a key of `range` has changed meanwhile. Returns its last result, and
-    /// whether that is of one moment. `last_key` tells where a result ends within the range.
-    pub async fn at_one_moment<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        range: &ListQuery,
-        read: impl Fn(Option<SnapshotId>) -> F,
-        last_key: impl Fn(&T) -> Option<Key>,
-    ) -> Result<(T, bool), Error> {
-        let layout = self.shards.layout();
-        let only = layout.route_prefix(&range.prefix);
-        let now = self.now();
-        let expires = now.after(CONSISTENT_LIFETIME);
-        let logging = Command::LogChangesAndDeadlines { expires, now };
-        let before = watch::keep_change_logs(self.shards(), only, &logging).await;
-        let before = before.map_err(|_| Error::ShardUnavailable)?;
-        let result = read(None).await?;
-        let checks = layout.one_or_all(only).map(|shard| {
-            let query = Query::Unchanged {
-                after: before.at(shard),
-                range: range.clone(),
-                last: last_key(&result),
-            };
-            async move { self.shards.ask(shard, &query).await }
-        });
-        let is_unchanged = try_join_all(checks)
-            .await?
-            .iter()
-            .all(|reply| *reply == QueryReply::Unchanged(true))
-            && self.shards.layout() == layout;
-        if is_unchanged {
-            return Ok((result, true));
-        }
-        let from_snapshot = async {
-            let ttl = Ttl::rounded_up(LEASE);
-            let opening = self.snapshots.open(range.prefix.clone(), ttl);
-            let snapshot = timeout(CONSISTENT_OPEN_TIMEOUT, opening)
-                .await
-                .or(Err(Error::LockTimeout))??;
-            read(Some(snapshot.id())).await
-        };
-        Ok(from_snapshot
-            .await
-            .map_or((result, false), |exact| (exact, true)))
     }
 }
 

@@ -7,10 +7,19 @@ use trandb_engine::{
 };
 
 use super::{ShardError, Shards};
-use crate::sync::{Instant, timeout_at};
+use crate::{
+    protocol::ProtocolVersion,
+    sync::{Instant, timeout_at},
+};
 
 /// Shorthands that all shards have. Most unpack the reply to the [`Query`] of their name.
 pub trait ShardQueries: Shards {
+    /// Whether all shards know the messages of `version`.
+    fn speak(&self, version: ProtocolVersion) -> bool {
+        self.cluster_admin()
+            .is_none_or(|cluster| cluster.protocol() >= version)
+    }
+
     /// Runs a command that concerns the whole shard, and waits while a split has frozen it.
     fn execute_after_freeze(
         &self,
@@ -62,11 +71,6 @@ pub trait ShardQueries: Shards {
         let deadline = Instant::now() + LOCK_WAIT_MAX;
         self.transaction_status(shard, TransactionId(0), deadline)
             .map_ok(drop)
-    }
-
-    /// [Probes](Self::probe) all shards.
-    fn probe_all(&self) -> impl Future<Output = Result<(), ShardError>> + Send {
-        self.probe_prefix("")
     }
 
     /// [Probes](Self::probe) the shards that may have keys with `prefix`.

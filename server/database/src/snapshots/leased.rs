@@ -17,11 +17,11 @@ use tokio::{
 use trandb_common::{SnapshotId, Ttl};
 use trandb_engine::Cursor;
 
-use super::Snapshots;
+use super::{Purpose, Snapshots};
 use crate::{Shards, error::Error, task};
 
 /// The time for which a snapshot stays open after this process has died.
-pub(crate) const LEASE: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_secs(10);
 
 /// The time between two extensions of a lease.
 const LEASE_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,8 +49,11 @@ pub(super) struct Openings {
 
 impl<S: Shards> Snapshots<S> {
     /// Returns a snapshot of the keys with `prefix`, at a moment within the call.
-    pub(crate) async fn open_leased(&self, prefix: String) -> Opened {
-        let openings = self.openings.get(prefix.clone(), Openings::default);
+    pub(crate) async fn open_leased(&self, prefix: String, purpose: Purpose) -> Opened {
+        let openings = self.openings.get(
+            (prefix.clone(), purpose == Purpose::Watch),
+            Openings::default,
+        );
         // The moment of an opening that has already begun may precede the call.
         let first_usable = openings.begun.load(Ordering::SeqCst);
         let mut last = openings.last.lock().await;
@@ -58,17 +61,17 @@ impl<S: Shards> Snapshots<S> {
             Some((index, opened)) if *index >= first_usable => opened.clone(),
             _ => {
                 let index = openings.begun.fetch_add(1, Ordering::SeqCst);
-                let opened = self.open_with_lease(prefix).await;
+                let opened = self.open_with_lease(prefix, purpose).await;
                 *last = Some((index, opened.clone()));
                 opened
             }
         }
     }
 
-    async fn open_with_lease(&self, prefix: String) -> Opened {
+    async fn open_with_lease(&self, prefix: String, purpose: Purpose) -> Opened {
         let term = Ttl::rounded_up(LEASE);
-        let snapshot = self.open(prefix, term).await?;
-        let (snapshots, (lease, mut dropped)) = (self.clone(), oneshot::channel());
+        let snapshot = self.open_for(purpose, prefix, term).await?;
+        let (lease, mut dropped) = oneshot::channel();
         let leased = LeasedSnapshot {
             id: snapshot.id(),
             cursor: snapshot.cursor().clone(),
@@ -76,10 +79,8 @@ impl<S: Shards> Snapshots<S> {
         };
         task::spawn(async move {
             while timeout(LEASE_INTERVAL, &mut dropped).await.is_err() {
-                let round = snapshots.round_of(snapshot.id(), snapshot.only);
-                round.extend(term).await;
+                snapshot.renew(term).await;
             }
-            drop(snapshot);
         });
         Ok(Arc::new(leased))
     }

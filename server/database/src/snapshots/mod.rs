@@ -1,4 +1,4 @@
-//! The snapshots of clients: one moment of a prefix, for any number of reads at any node.
+//! Snapshots: one moment of a prefix, for any number of reads at any node.
 //!
 //! A snapshot is a [view](trandb_engine::ViewCommand) in every shard, all with one id. This process keeps nothing of
 //! it. `round` opens the views, `reads` combines their replies, and `listing` finds them for an operator.
@@ -17,11 +17,11 @@ use tokio::{
     sync::{Mutex, oneshot},
     time::Instant,
 };
-use trandb_common::{SnapshotId, Ttl};
+use trandb_common::{SessionOwner, SnapshotId, Ttl};
 use trandb_engine::{AttemptId, Cursor, ShardId, ViewError};
 use trandb_trace::Instrument as _;
 
-pub(crate) use self::leased::{LEASE, LeasedSnapshot};
+pub(crate) use self::leased::LeasedSnapshot;
 use self::{leased::Openings, round::Round};
 use crate::{
     Shards,
@@ -41,6 +41,17 @@ const PAUSE_FACTOR: u32 = 2;
 /// The least pause after a lock round that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+/// The use of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Reads, and a watch from its moment. The shards must keep their change logs, which slows down writes.
+    Watch,
+    /// Reads alone. The id may name an owner.
+    Reads(Option<SessionOwner>),
+    /// A backup, whose old values have a larger budget.
+    Backup,
+}
+
 /// The result of the last lock round.
 #[derive(Debug, Clone, Copy)]
 struct Pace {
@@ -59,8 +70,8 @@ pub struct Snapshots<S> {
     context: Arc<TransactionContext>,
     /// The rounds of all shards take turns, and so do those of each shard alone.
     paces: Arc<parking_lot::Mutex<BTreeMap<Option<ShardId>, SharedPace>>>,
-    /// The requests for leased snapshots, by their prefix.
-    openings: Arc<SharedByKey<String, Openings>>,
+    /// The requests for leased snapshots, by their prefix and by whether they serve a watch.
+    openings: Arc<SharedByKey<(String, bool), Openings>>,
 }
 
 /// A snapshot that was just opened. Dropping it ends the snapshot, unless it is [kept](Self::keep).
@@ -71,6 +82,7 @@ pub struct OwnedSnapshot<S: Shards> {
     id: SnapshotId,
     /// The only shard with a view, for a snapshot of one partition.
     only: Option<ShardId>,
+    shard_count: u16,
     cursor: Cursor,
 }
 
@@ -97,14 +109,23 @@ impl<S: Shards> Snapshots<S> {
 
     /// Opens a snapshot of the keys with `prefix`, at a moment within the call.
     pub async fn open(&self, prefix: String, ttl: Ttl) -> Result<OwnedSnapshot<S>, Error> {
-        if !self.shards.memory().has_room_for_a_snapshot() {
+        self.open_for(Purpose::Watch, prefix, ttl).await
+    }
+
+    pub(crate) async fn open_for(
+        &self,
+        purpose: Purpose,
+        prefix: String,
+        ttl: Ttl,
+    ) -> Result<OwnedSnapshot<S>, Error> {
+        if purpose != Purpose::Backup && !self.shards.memory().has_room_for_a_snapshot() {
             return Err(Error::TooManySnapshots);
         }
         let (snapshots, (sender, receiver)) = (self.clone(), oneshot::channel());
         // A round has its own task, so that it releases its locks even if the client disconnects.
         let rounds = async move {
             let opened = snapshots
-                .run_rounds(&prefix, ttl, || sender.is_closed())
+                .run_rounds(purpose, &prefix, ttl, || sender.is_closed())
                 .await;
             let _ = sender.send(opened);
         };
@@ -119,6 +140,7 @@ impl<S: Shards> Snapshots<S> {
 
     async fn run_rounds(
         &self,
+        purpose: Purpose,
         prefix: &str,
         ttl: Ttl,
         is_abandoned: impl Fn() -> bool,
@@ -126,7 +148,7 @@ impl<S: Shards> Snapshots<S> {
         let (since, deadline) = (self.context.now(), Instant::now() + OPEN_TIMEOUT);
         let mut error = Error::TooManySnapshots;
         let mut lock_timeout = FIRST_ROUND_TIMEOUT;
-        let turns = self.pace_of(prefix);
+        let turns = self.pace_of(purpose, prefix);
         while let Ok(mut next_round) = tokio::time::timeout_at(deadline, turns.lock()).await {
             if is_abandoned() || next_round.is_some_and(|pace| pace.next_at > deadline) {
                 break;
@@ -142,7 +164,7 @@ impl<S: Shards> Snapshots<S> {
                 error = Error::ShardUnavailable;
                 continue;
             }
-            let round = Round::new(&*self.shards, &self.context, prefix, since);
+            let round = Round::new(&*self.shards, &self.context, purpose, prefix, since);
             let began = Instant::now();
             let opened = round
                 .run(
@@ -161,6 +183,7 @@ impl<S: Shards> Snapshots<S> {
                 owner: Some(self.clone()),
                 id: round.view.0.into(),
                 only: round.only,
+                shard_count: round.layout.count().get(),
                 cursor: Cursor::new(Vec::new()),
             };
             match opened {
@@ -175,9 +198,33 @@ impl<S: Shards> Snapshots<S> {
         Err(error)
     }
 
-    fn pace_of(&self, prefix: &str) -> SharedPace {
+    fn pace_of(&self, purpose: Purpose, prefix: &str) -> SharedPace {
+        // A backup waits for no other opening, and probes the shards before it holds up all writers.
+        if purpose == Purpose::Backup {
+            let (next_at, has_failed) = (Instant::now(), true);
+            return Arc::new(Mutex::new(Some(Pace {
+                next_at,
+                has_failed,
+            })));
+        }
         let only = self.shards.layout().route_prefix(prefix);
         Arc::clone(self.paces.lock().entry(only).or_default())
+    }
+
+    /// Lets an open snapshot last at least `ttl` from now.
+    pub async fn renew(&self, snapshot: SnapshotId, ttl: Ttl) -> Result<(), Error> {
+        let only = self.only_viewer(snapshot).await?;
+        self.round_of(snapshot, only).extend(ttl).await;
+        Ok(())
+    }
+
+    /// Ends the view of one shard, which its reader no longer needs.
+    pub(crate) async fn end_view(&self, snapshot: SnapshotId, shard: ShardId) -> Result<(), Error> {
+        self.round_of(snapshot, Some(shard)).end().await
+    }
+
+    pub(crate) fn shards(&self) -> &S {
+        &self.shards
     }
 
     /// Ends a snapshot. Also succeeds if the snapshot has already ended.
@@ -204,14 +251,27 @@ impl<S: Shards> OwnedSnapshot<S> {
         self.id
     }
 
-    /// The position of the snapshot's moment among the changes of its prefix.
+    /// The position of the snapshot's moment among the changes of its prefix, if it was opened for a watch.
     pub fn cursor(&self) -> &Cursor {
         &self.cursor
     }
 
     /// Leaves the snapshot open until it is [ended](Snapshots::end), or its time to live has passed.
-    pub fn keep(mut self) {
+    pub fn keep(mut self) -> SnapshotId {
         self.owner = None;
+        self.id
+    }
+
+    /// Like [`Snapshots::renew`]. If a shard misses it, the reader learns of that by a failed read.
+    pub(crate) async fn renew(&self, ttl: Ttl) {
+        if let Some(snapshots) = &self.owner {
+            snapshots.round_of(self.id, self.only).extend(ttl).await;
+        }
+    }
+
+    /// The number of shards at the opening.
+    pub(crate) fn shard_count(&self) -> u16 {
+        self.shard_count
     }
 }
 

@@ -1,6 +1,6 @@
 //! The reads of a snapshot. They take no lock, and meet none.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU16};
 
 use futures_util::future::{join_all, try_join_all};
 use trandb_common::{Key, SnapshotId, predicate::RangeRead};
@@ -125,6 +125,17 @@ impl<S: Shards> Snapshots<S> {
             *row = whole.ok_or(Error::ShardUnavailable)?;
         }
         Ok(page)
+    }
+
+    /// Returns the first rows that one shard has for `read`, which must have a limit.
+    pub(crate) async fn rows_of_shard(
+        &self,
+        snapshot: SnapshotId,
+        shard: ShardId,
+        read: RangeRead,
+    ) -> Result<Vec<RangeRow>, Error> {
+        let reply = self.ask(snapshot, shard, ViewRead::Page(read, NonZeroU16::MIN));
+        Ok(reply.await.and_then(expect_reply!(Page))?.rows)
     }
 
     /// Returns the first keys of a listing.

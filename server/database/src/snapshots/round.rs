@@ -4,15 +4,21 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::timeout;
-use trandb_common::{Ttl, limits::LOCK_WAIT_MAX};
+use trandb_common::{SnapshotId, Ttl, limits::LOCK_WAIT_MAX};
 use trandb_engine::{
     AttemptId, Command, Cursor, Layout, LogTime, Refusal, Reply, ShardId, ViewCommand, ViewStep,
 };
 use trandb_trace::{Instrument as _, Stage};
 
-use super::id;
+use super::{Purpose, id};
 use crate::{
-    Shards, error::Error, shards::ShardError, sync, transactions::TransactionContext, watch,
+    Shards,
+    error::Error,
+    protocol::MARKS,
+    shards::{ShardError, ShardQueries as _},
+    sync,
+    transactions::TransactionContext,
+    watch,
 };
 
 /// Longest wait for a release before a lock is requested again.
@@ -29,7 +35,9 @@ pub(super) struct Round<'a, S> {
     /// The start of the request, which is its age in the lock queues.
     since: LogTime,
     began: LogTime,
-    layout: Layout,
+    pub(super) layout: Layout,
+    /// Whether the round starts the change logs.
+    has_log: bool,
     /// The only shard with a view, for a snapshot of one partition.
     pub(super) only: Option<ShardId>,
 }
@@ -40,16 +48,25 @@ impl<'a, S: Shards> Round<'a, S> {
     pub(super) fn new(
         shards: &'a S,
         context: &'a TransactionContext,
+        purpose: Purpose,
         prefix: &str,
         since: LogTime,
     ) -> Self {
         let (layout, attempt) = (shards.layout(), context.new_attempt_id());
+        let attempt = match purpose {
+            Purpose::Reads(Some(owner)) => {
+                AttemptId(SnapshotId::from(attempt.0).owned_by(owner).into())
+            }
+            Purpose::Backup => attempt.of_backup(),
+            _ => attempt,
+        };
         let view = layout
             .slot_of_prefix(prefix)
             .map_or(attempt, |slot| id::with_slot(attempt, slot));
         Self {
             since,
             layout,
+            has_log: purpose == Purpose::Watch || !shards.speak(MARKS),
             ..Self::of(shards, context, view, layout.route_prefix(prefix))
         }
     }
@@ -68,6 +85,7 @@ impl<'a, S: Shards> Round<'a, S> {
             since,
             began: since,
             layout: shards.layout(),
+            has_log: false,
             only,
         }
     }
@@ -83,6 +101,9 @@ impl<'a, S: Shards> Round<'a, S> {
         let locks = try_join_all(self.all_shards().map(|shard| self.lock(shard, prefix)));
         let standstill = async {
             locks.await?;
+            if !self.has_log {
+                return Ok(Cursor::new(Vec::new()));
+            }
             // Only now does every log have the commits that precede the moment.
             let ends = watch::log_ends(self.shards, self.only).await;
             ends.map_err(|_| Error::ShardUnavailable)
@@ -120,7 +141,11 @@ impl<'a, S: Shards> Round<'a, S> {
 
     fn lock_step(&self, prefix: &str) -> ViewStep {
         let (prefix, since) = (prefix.to_owned(), self.since);
-        ViewStep::LockWithAge { prefix, since }
+        if self.has_log {
+            ViewStep::LockWithAge { prefix, since }
+        } else {
+            ViewStep::LockWithoutLog { prefix, since }
+        }
     }
 
     async fn lock(&self, shard: ShardId, prefix: &str) -> Result<(), Error> {

@@ -38,6 +38,8 @@ mod services;
 mod size_check;
 mod write_once;
 
+pub(crate) use self::optimistic_read::settle;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},

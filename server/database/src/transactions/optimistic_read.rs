@@ -9,8 +9,8 @@ use futures_util::future::{try_join, try_join_all};
 use tokio::time::{Instant, timeout, timeout_at};
 use trandb_common::limits::LOCK_WAIT_MAX;
 use trandb_engine::{
-    Command, FailedCheck, Observation, OptimisticRead, Page, Precheck, Query, QueryReply, Reply,
-    ShardId, TransactionOutcome, Unsettled, Withheld,
+    Command, FailedCheck, LogTime, Observation, OptimisticRead, Page, Precheck, Query, QueryReply,
+    Reply, ShardId, TransactionOutcome, Unsettled, Withheld,
 };
 use trandb_trace::{Instrument as _, Stage};
 
@@ -64,7 +64,7 @@ impl<S: Shards> Services<S> {
                 }
                 Err(Failure::Unsettled(_, Unsettled::Changed)) => {}
                 Err(Failure::Unsettled(shard, cause)) => {
-                    self.settle(shard, cause).await?;
+                    settle(&*self.shards, shard, cause, self.context.now()).await?;
                     waits += 1;
                 }
             }
@@ -186,35 +186,39 @@ impl<S: Shards> Services<S> {
         };
         try_join_all(queries.into_iter().map(ask)).await
     }
+}
 
-    /// Removes the cause of a failed try, or gives it time to pass.
-    async fn settle(&self, shard: ShardId, cause: Unsettled) -> Result<(), ShardError> {
-        let released = self.shards.lock_released(shard);
-        let is_locked = match cause {
-            Unsettled::Changed => false,
-            Unsettled::Locked => true,
-            Unsettled::Due(keys) => {
-                let now = self.context.now();
-                let expire = Command::Expire { keys, now };
-                let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
-                match self.shards.execute(shard, &expire, deadline).await {
-                    Ok(reply) => matches!(reply, Reply::Locked(_)),
-                    // The next try shows whether the keys are gone.
-                    Err(ShardError::Unknown) => false,
-                    Err(error) => return Err(error),
-                }
+/// Removes the cause of a failed try, or gives it time to pass.
+pub(crate) async fn settle(
+    shards: &impl Shards,
+    shard: ShardId,
+    cause: Unsettled,
+    now: LogTime,
+) -> Result<(), ShardError> {
+    let released = shards.lock_released(shard);
+    let is_locked = match cause {
+        Unsettled::Changed => false,
+        Unsettled::Locked => true,
+        Unsettled::Due(keys) => {
+            let expire = Command::Expire { keys, now };
+            let deadline = sync::Instant::now() + LOCK_WAIT_MAX;
+            match shards.execute(shard, &expire, deadline).await {
+                Ok(reply) => matches!(reply, Reply::Locked(_)),
+                // The next try shows whether the keys are gone.
+                Err(ShardError::Unknown) => false,
+                Err(error) => return Err(error),
             }
-        };
-        if is_locked {
-            // A release just before the subscription is missed, and the timeout applies.
-            drop(
-                timeout(RELEASE_WAIT_MAX, released)
-                    .in_span(Stage::Lock)
-                    .await,
-            );
         }
-        Ok(())
+    };
+    if is_locked {
+        // A release just before the subscription is missed, and the timeout applies.
+        drop(
+            timeout(RELEASE_WAIT_MAX, released)
+                .in_span(Stage::Lock)
+                .await,
+        );
     }
+    Ok(())
 }
 
 fn observation(reply: QueryReply) -> Option<Result<Observation, Unsettled>> {

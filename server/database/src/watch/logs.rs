@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Sends the shards a `command` that keeps their change logs, and returns the ends of the logs.
-pub(crate) async fn keep_change_logs(
+pub(super) async fn keep_change_logs(
     shards: &impl Shards,
     only: Option<ShardId>,
     command: &Command,

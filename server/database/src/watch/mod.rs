@@ -40,10 +40,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use trandb_common::limits::FULL_WATCHES_MAX;
 use trandb_engine::{Cursor, CursorExpired, ShardId};
 
-pub(crate) use self::{
-    event::present_keys_event,
-    logs::{ends as log_ends, keep_change_logs},
-};
+pub(crate) use self::{event::present_keys_event, logs::ends as log_ends};
 pub use self::{
     event::{cursor_text, parse_cursor},
     full_watcher::FullWatcher,

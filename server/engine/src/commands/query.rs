@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange, TransactionId, Version, claim::Claim, predicate::Predicates};
 
 use crate::{
-    AttemptId, BackupPage, Blocker, ChangePage, ChangeRecord, Check, Extension, FolderQuery,
-    InDoubtAttempt, ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, PartSize,
+    AttemptId, Blocker, ChangePage, ChangeRecord, Check, Extension, FolderQuery, InDoubtAttempt,
+    ListQuery, ListedEntry, LockRequest, LogTime, Observation, OpenView, PartSize,
     RangeObservation, SessionQuery, SessionReply, Stamp, TransactionOps, TransactionStatus,
     UnfinalizedCommit, Unsettled, ViewError, ViewRead, ViewReply, Withheld,
 };
@@ -95,13 +95,9 @@ pub enum Query {
         /// Maximum number of each kind.
         limit: usize,
     },
-    /// Returns a [page of a backup](crate::Shard::backup_page).
-    BackupPage {
-        /// The backup.
-        attempt: AttemptId,
-        /// The last key of the previous page.
-        after: Option<Key>,
-    },
+    /// Begins a listing or a count of one moment: returns a version below those of all future changes of the selected
+    /// keys.
+    Mark(ListQuery),
     /// Like [`Observe`](Self::Observe), for ranges.
     ObserveRanges {
         /// The ranges.
@@ -186,6 +182,16 @@ pub enum Query {
     Claims,
     /// Returns the claims, also while one of them changes.
     UnsettledClaims,
+    /// Checks that no selected key has changed since a [`Mark`](Self::Mark), or is about to change. Its reply is
+    /// [`QueryReply::Confirm`].
+    ConfirmMark {
+        /// The keys, with the time at which they were read.
+        range: Box<ListQuery>,
+        /// The last key of interest, in the order of the listing.
+        last: Option<Key>,
+        /// The mark.
+        since: Version,
+    },
 }
 
 /// The state of the due keys of a range.
@@ -250,8 +256,8 @@ pub enum QueryReply {
     TransactionStatus(Option<TransactionStatus>),
     /// The transactions.
     Unresolved(Unresolved),
-    /// `None` if the shard has no view for this backup.
-    BackupPage(Option<BackupPage>),
+    /// The version.
+    Mark(Version),
     /// The state of the ranges.
     ObserveRanges(Result<RangeObservation, Unsettled>),
     /// The result of the read.
@@ -260,7 +266,7 @@ pub enum QueryReply {
     Sessions(SessionReply),
     /// Whether the check seems to fail.
     Outdated(bool),
-    /// The snapshots and the backup that may still read the leftovers; `None` if there are no leftovers.
+    /// The snapshots that may still read the leftovers; `None` if there are no leftovers.
     Leftovers(Option<Vec<AttemptId>>),
     /// The lag, in milliseconds.
     SkippedTime(u64),

@@ -1,4 +1,4 @@
-//! The commands and queries of views. A *view* is one shard's part of a snapshot that a client has opened: the keys of
+//! The commands and queries of views. A *view* is one shard's part of a snapshot or a backup: the keys of
 //! a prefix, as they were at one moment of all shards.
 //!
 //! A *lock round* fixes that moment (I18). It is a read-only transaction under two-phase locking:
@@ -55,13 +55,22 @@ pub enum ViewStep {
     /// Lets an open view last at least this time from now. Replies: [`Ack`](crate::Reply::Ack), or
     /// [`Refused`](crate::Reply::Refused) if it is not open.
     Extend(Ttl),
+    /// Like [`LockWithAge`](Self::LockWithAge), for a view from which no watch will begin. It starts no change log.
+    LockWithoutLog {
+        /// The prefix.
+        prefix: String,
+        /// The start of the request: its age in the lock queue.
+        since: LogTime,
+    },
 }
 
 impl ViewStep {
     /// The prefix that the step locks.
     pub fn locked_prefix(&self) -> Option<&str> {
         match self {
-            Self::Lock { prefix, .. } | Self::LockWithAge { prefix, .. } => Some(prefix),
+            Self::Lock { prefix, .. }
+            | Self::LockWithAge { prefix, .. }
+            | Self::LockWithoutLog { prefix, .. } => Some(prefix),
             Self::Open(_) | Self::End | Self::Extend(_) => None,
         }
     }

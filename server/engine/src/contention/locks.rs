@@ -16,6 +16,23 @@ use trandb_common::{Key, KeyRange};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AttemptId(pub u128);
 
+impl AttemptId {
+    /// The upper two bits of the id's counter, which no counter reaches.
+    const KIND: u128 = 0b11 << 62;
+    const OF_BACKUP: u128 = 0b01 << 62;
+
+    /// Marks the id as that of a backup's view. The mark changes no command's result, only the budget of old values.
+    #[must_use]
+    pub fn of_backup(self) -> Self {
+        Self(self.0 & !Self::KIND | Self::OF_BACKUP)
+    }
+
+    /// Whether the id has [that mark](Self::of_backup).
+    pub fn is_of_backup(self) -> bool {
+        self.0 & Self::KIND == Self::OF_BACKUP
+    }
+}
+
 /// A lock on one key. The collections are ordered, so that every replica has the same state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Lock {

@@ -79,7 +79,7 @@ mod tests {
         shard.fingerprint.clone_from(&of_old);
         shard.set(&key, &new, 2, Some(LogTime(9)));
         assert_eq!(shard.fingerprint, of_old);
-        shard.unset(&key);
+        shard.unset(&key, 3);
         assert_eq!(shard.fingerprint, Some(Fingerprint::default()));
     }
 }

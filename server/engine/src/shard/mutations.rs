@@ -168,7 +168,7 @@ impl Shard {
                         self.note_retimed(write.key());
                     }
                 }
-                Ok(None) => drop(self.unset(write.key())),
+                Ok(None) => drop(self.unset(write.key(), self.counter)),
                 Err(error) => debug_assert!(false, "a locked key has changed: {error}"),
             }
         }
@@ -206,8 +206,7 @@ impl Shard {
             if let Some(attempt) = self.write_blocker(key) {
                 holder = Some(attempt);
             } else {
-                self.unset(key);
-                self.counter += 1;
+                self.unset(key, self.counter + 1);
                 changes.push(KeyChange::Expire(key.clone()));
             }
         }

@@ -1,13 +1,13 @@
-//! A shard's part of an [optimistic read](crate::OptimisticRead).
+//! A shard's part of an [optimistic read](crate::OptimisticRead), and of a listing between [marks](Query::Mark).
 
 use std::collections::BTreeMap;
 
-use trandb_common::{Key, Version};
+use trandb_common::{Key, Version, predicate::RangeRead};
 
 use super::Shard;
 use crate::{
-    AttemptId, Check, Decision, Decisions, Limit, LogTime, Observation, Query, QueryReply,
-    TransactionOps, Unsettled, VersionedValue, commands::command::read_bytes,
+    AttemptId, Check, Decision, Decisions, Expiries, Limit, ListQuery, LogTime, Observation, Query,
+    QueryReply, TransactionOps, Unsettled, VersionedValue, commands::command::read_bytes,
 };
 
 /// The values of committed writes that are not applied yet.
@@ -68,6 +68,42 @@ impl Shard {
             && checks.iter().all(holds)
             && !(has_absent_key && self.newest_removed > since.counter);
         is_unchanged.then_some(()).ok_or(Unsettled::Changed)
+    }
+
+    /// Returns a version below those of all future changes in `range`.
+    pub(super) fn mark(&self, range: &ListQuery) -> Version {
+        // A finalize does not raise the counter.
+        let is_pending = self
+            .locks
+            .writer_in(&RangeRead::from(range).range)
+            .is_some();
+        self.version(self.counter.saturating_sub(is_pending.into()))
+    }
+
+    /// Checks that the keys of `listing` up to `last` have stood still since the mark `since`.
+    pub(super) fn confirm_mark(
+        &self,
+        listing: &ListQuery,
+        last: Option<&Key>,
+        since: Version,
+    ) -> Result<(), Unsettled> {
+        let mut range = RangeRead::from(listing).range;
+        if let Some(last) = last.filter(|last| range.contains(last)) {
+            range = range.up_to(last, listing.reverse);
+        }
+        if !self.has_spared(since, |key| range.locate(key).is_eq()) {
+            return Err(Unsettled::Changed);
+        }
+        match self.expiries(listing) {
+            Expiries::Certain if self.locks.writer_in(&range).is_none() => Ok(()),
+            Expiries::Undecided => Err(Unsettled::Due(Vec::new())),
+            _ => Err(Unsettled::Locked),
+        }
+    }
+
+    /// Whether no selected key has changed since the shard's latest version was `since`. `true` is certain.
+    pub(super) fn has_spared(&self, since: Version, is_selected: impl Fn(&[u8]) -> bool) -> bool {
+        since.epoch == self.epoch && self.recent.spare(since.counter, is_selected)
     }
 
     /// Whether `check` seems to fail. This copy of the shard may be out of date, so a version that it has not

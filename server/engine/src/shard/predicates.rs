@@ -413,7 +413,7 @@ impl Shard {
 
     /// Checks that the ranges have had their keys ever since the shard's latest version was `since`.
     ///
-    /// A write shows in a newer version, and a delete in the count. A key that came and went shows in
+    /// If the recent changes cannot tell, a write shows in a newer version, and a delete in the count. A key that came and went shows in
     /// `newest_removed`. A change of a deadline keeps the version, and shows in `retimed`.
     pub(super) fn confirm_ranges(
         &self,
@@ -433,7 +433,8 @@ impl Shard {
                     .iter()
                     .any(|(counter, key)| *counter > since.counter && range.contains(key))
         };
-        let is_unchanged = since == self.version(self.counter)
+        let is_covered = |key: &[u8]| covered.iter().any(|(_, range)| range.locate(key).is_eq());
+        let is_unchanged = self.has_spared(since, is_covered)
             || (since.epoch == self.epoch
                 && self.newest_removed <= since.counter
                 && covered.iter().all(is_unchanged));

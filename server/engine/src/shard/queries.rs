@@ -102,7 +102,7 @@ impl Shard {
         candidates.filter(move |entry| entry.is_due(now) && locate(entry.key).is_eq())
     }
 
-    fn expiries(&self, range: &ListQuery) -> Expiries {
+    pub(super) fn expiries(&self, range: &ListQuery) -> Expiries {
         if self.has_undecided_expiry(range) {
             return Expiries::Undecided;
         }
@@ -149,8 +149,9 @@ impl Shard {
             Query::Unresolved { since, limit } => {
                 QueryReply::Unresolved(self.unresolved(*since, *limit))
             }
-            Query::BackupPage { attempt, after } => {
-                QueryReply::BackupPage(self.backup_page(*attempt, after.as_ref()))
+            Query::Mark(range) => QueryReply::Mark(self.mark(range)),
+            Query::ConfirmMark { range, last, since } => {
+                QueryReply::Confirm(self.confirm_mark(range, last.as_ref(), *since))
             }
             Query::Blocker(request) => QueryReply::Blocker(self.blocker(request, None)),
             Query::PredicateBlocker(request, predicates) => {

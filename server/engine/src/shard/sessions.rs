@@ -224,21 +224,15 @@ impl Shard {
         let Some(old) = self.entries.get(key) else {
             return;
         };
-        let replaced = Some(old.counter).filter(|old| Some(*old) != counter);
-        if let Some(session) = self.members.session_of(old.counter) {
-            if let Some(moment) = self.backup_moment {
-                let deadline = self.deadline_of_copy(old.counter, old.deadline, moment);
-                self.entries.record_for_backup(key, deadline);
-            }
-            if let Some(replaced) = replaced {
-                self.entries
-                    .generations_mut()
-                    .record_session(key, replaced, session.ttl());
-            }
+        let replaced = old.counter;
+        if counter == Some(replaced) {
+            return;
         }
-        if let Some(replaced) = replaced {
-            self.members.remove(replaced);
+        if let Some(session) = self.members.session_of(replaced) {
+            let generations = self.entries.generations_mut();
+            generations.record_session(key, replaced, session.ttl());
         }
+        self.members.remove(replaced);
     }
 
     /// Limits the life of a session's key to the session's time to live, from the steady time `now` on. Backups and

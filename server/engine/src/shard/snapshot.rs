@@ -41,6 +41,7 @@ use crate::{
         entry::{Entry, entry_bytes},
         key_map::KeyMapBuilder,
         large_entries::is_shared,
+        recent_changes::RecentChanges,
         undo_log::SnapshotHandle,
     },
     transactions::{
@@ -537,6 +538,7 @@ fn shard_from_head(item: &Item) -> Result<Shard, InvalidSnapshot> {
     let mut shard = Shard::with_outcome_budget(epoch, outcome_budget);
     shard.counter = counter;
     shard.newest_removed = counter;
+    shard.recent = RecentChanges::after(counter);
     shard.clock = clock;
     Ok(shard)
 }

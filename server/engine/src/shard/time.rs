@@ -90,9 +90,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        AttemptId, Backup, BackupStep, Command, Commit, Condition, Digest, ListQuery, Mutation,
-        ReadReply, Refusal, Reply, ShardId, SnapshotRestorer, TimedWrite, TransactionId,
-        TransactionOps,
+        AttemptId, Command, Commit, Condition, Digest, ListQuery, Mutation, ReadReply, Refusal,
+        Reply, ShardId, SnapshotRestorer, TimedWrite, TransactionId, TransactionOps, ViewCommand,
+        ViewRead, ViewReply, ViewStep,
     };
 
     const HOUR_MS: u64 = 3_600_000;
@@ -168,21 +168,22 @@ mod tests {
     #[test]
     fn jump_does_not_shorten_the_time_in_a_backup() {
         let mut shard = after_a_jump();
-        let (attempt, now) = (AttemptId(2), shard.clock());
-        for step in [BackupStep::Lock, BackupStep::Read] {
-            let expires = LogTime(now.0 + 1_000);
-            let backup = Backup {
-                attempt,
+        let (view, now) = (AttemptId(2).of_backup(), shard.clock());
+        let (prefix, since, expires) = (String::new(), now, LogTime(now.0 + 1_000));
+        let open = ViewStep::Open(Ttl::rounded_up(Duration::from_mins(1)));
+        for step in [ViewStep::LockWithoutLog { prefix, since }, open] {
+            let command = ViewCommand {
+                view,
                 step,
                 expires,
                 now,
             };
-            let _ = apply_at(&mut shard, 1_000, Command::Backup(backup));
+            let _ = apply_at(&mut shard, 1_000, Command::View(Box::new(command)));
         }
-        let page = shard.backup_page(attempt, None).expect("a view");
-        let [(_, _, ttl)] = page.entries[..] else {
-            panic!("{page:?}");
+        let Ok(ViewReply::Keys(rows)) = shard.read_view(view, &ViewRead::Keys(vec![key()])) else {
+            panic!("no view");
         };
+        let ttl = rows[0].ttl;
         assert_eq!(ttl.map(Ttl::seconds), Some(29));
     }
 

@@ -64,7 +64,7 @@ impl Shard {
     }
 
     /// The memory of the before-images of views, in bytes. It has its own budget, and is no part of
-    /// [`bytes`](Self::bytes).
+    /// [`bytes`](Self::bytes). During a backup it is 0, and the images count [there](Self::snapshot_bytes).
     pub fn view_bytes(&self) -> u64 {
         self.entries.generations().bytes()
     }
@@ -78,6 +78,11 @@ impl Shard {
     /// Drops the before-images beyond their [limit](Self::limit_old_values) now. Otherwise the next change drops them.
     pub fn shed_old_values(&mut self) {
         self.entries.generations_mut().enforce_budget();
+    }
+
+    /// Frees the old values that this replica keeps for backups. It can no longer serve them.
+    pub fn drop_values_of_backup(&mut self) {
+        self.entries.generations_mut().end_backups();
     }
 
     /// Whether changes of keys may leave before-images.
@@ -120,11 +125,13 @@ impl Shard {
             (_, Some(State::Locked { is_granted, .. })) if is_lock && is_granted => Reply::Ack,
             (ViewStep::Lock { prefix, since }, _) => {
                 let due_by = self.to_steady_time(*since).min(self.steady_time());
-                self.lock_prefix(ticket(*since), prefix, due_by, expires)
+                self.lock_prefix(ticket(*since), prefix, due_by, command)
             }
-            (ViewStep::LockWithAge { prefix, since }, _) => {
-                self.lock_prefix(ticket(*since), prefix, self.steady_time(), expires)
-            }
+            (
+                ViewStep::LockWithAge { prefix, since }
+                | ViewStep::LockWithoutLog { prefix, since },
+                _,
+            ) => self.lock_prefix(ticket(*since), prefix, self.steady_time(), command),
             (
                 ViewStep::Open(ttl),
                 Some(State::Locked {
@@ -155,7 +162,9 @@ impl Shard {
         ticket: Ticket,
         prefix: &str,
         due_by: LogTime,
-        expires: LogTime,
+        &ViewCommand {
+            expires, ref step, ..
+        }: &ViewCommand,
     ) -> Reply {
         let (view, range) = (ticket.attempt, KeyRange::prefix(prefix));
         if !self.views.contains_key(&view) {
@@ -163,7 +172,9 @@ impl Shard {
             if let Some(older) = self.lock_queue.older_writer_in(ticket, &range) {
                 return Reply::Locked(older.attempt);
             }
-            let _ = self.keep_change_log(expires);
+            if !matches!(step, ViewStep::LockWithoutLog { .. }) {
+                let _ = self.keep_change_log(expires);
+            }
             self.locks.acquire_ranges(view, vec![range.clone()]);
         }
         let holder = self.locks.writer_in(&range);

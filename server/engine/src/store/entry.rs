@@ -164,27 +164,38 @@ impl OwnedEntry {
 
 /// An entry and its deadline before a change.
 #[derive(Debug, Clone)]
-pub(crate) struct BeforeImage(OwnedEntry, Option<LogTime>);
+pub(crate) struct BeforeImage {
+    entry: OwnedEntry,
+    deadline: Option<LogTime>,
+    /// Whether the present entry has the same large value, which then takes no memory here.
+    pub(crate) shares_value: bool,
+}
 
-impl From<Entry<'_>> for BeforeImage {
-    fn from(entry: Entry<'_>) -> Self {
-        Self(entry.to_owned_entry(), entry.deadline)
+impl BeforeImage {
+    /// The image of `entry` before a change that `keeps_value`, or not.
+    pub(crate) fn new(entry: Entry<'_>, keeps_value: bool) -> Self {
+        Self {
+            entry: entry.to_owned_entry(),
+            deadline: entry.deadline,
+            shares_value: keeps_value && entry.shared.is_some(),
+        }
     }
 }
 
 impl<'a> From<&'a BeforeImage> for Entry<'a> {
-    fn from(BeforeImage(entry, deadline): &'a BeforeImage) -> Self {
-        entry.as_entry().with_deadline(*deadline)
+    fn from(image: &'a BeforeImage) -> Self {
+        image.entry.as_entry().with_deadline(image.deadline)
     }
 }
 
 impl MemorySize for BeforeImage {
     fn bytes(&self) -> u64 {
-        entry_bytes(&self.0.key, self.0.value.len())
+        let OwnedEntry { key, value, .. } = &self.entry;
+        entry_bytes(key, if self.shares_value { 0 } else { value.len() })
     }
 }
 
-/// The before-image of a key for a backup or for a snapshot of the shard.
+/// The before-image of a key for a snapshot of the shard.
 #[derive(Debug, Clone)]
 pub(crate) enum Undo {
     /// The whole entry.
@@ -199,7 +210,7 @@ impl Undo {
         if keeps_value {
             Self::Deadline(entry.deadline, entry.key.len())
         } else {
-            Self::Entry(entry.into())
+            Self::Entry(BeforeImage::new(entry, false))
         }
     }
 }
@@ -226,8 +237,8 @@ impl MemorySize for Undo {
     }
 
     fn complete(&mut self, later: Self) {
-        if let (Self::Deadline(deadline, _), Self::Entry(BeforeImage(entry, _))) = (&*self, later) {
-            *self = Self::Entry(BeforeImage(entry, *deadline));
+        if let (&Self::Deadline(deadline, _), Self::Entry(image)) = (&*self, later) {
+            *self = Self::Entry(BeforeImage { deadline, ..image });
         }
     }
 }

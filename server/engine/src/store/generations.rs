@@ -4,6 +4,8 @@
 //! key. A view thus finds a key in the first generation, from its own on, that has an image of it. If there is none,
 //! the key is unchanged. A generation that ends hands its images down to the older ones.
 //!
+//! The images have a budget. It does not apply while a backup's view is open: they then count as stored data.
+//!
 //! The generations are no part of a shard's state: no command depends on them, and a copied replica lacks them.
 
 use std::{
@@ -73,6 +75,17 @@ pub(crate) struct Generations {
     newest: BTreeMap<Box<[u8]>, u64>,
     bytes: u64,
     budget: u64,
+    /// The number of generations that belong to backups.
+    backups: usize,
+}
+
+/// The kinds of changes of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Value,
+    /// The value stays.
+    Deadline,
+    Removal,
 }
 
 /// A changed key, with its entry at the moment of a view.
@@ -87,9 +100,18 @@ impl Generations {
         self.all.is_empty()
     }
 
-    /// The memory of all images, in bytes.
+    pub(crate) fn serves_backup(&self) -> bool {
+        self.backups > 0
+    }
+
+    /// The memory of the images that counts against their budget, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.bytes - self.backup_bytes()
+    }
+
+    /// The memory of the images that counts as stored data, in bytes.
+    pub(crate) fn backup_bytes(&self) -> u64 {
+        if self.serves_backup() { self.bytes } else { 0 }
     }
 
     /// Sets the memory that all images together may take, in bytes.
@@ -100,6 +122,7 @@ impl Generations {
     /// Starts the generation of `view`. From now on all images together may take `budget` bytes.
     pub(crate) fn begin(&mut self, view: AttemptId, prefix: String, counter: u64, budget: u64) {
         self.budget = budget;
+        self.backups += usize::from(view.is_of_backup());
         let number = self.all.back().map_or(0, |last| last.number + 1);
         self.newest.insert(prefix.as_bytes().into(), number);
         self.all.push_back(Generation {
@@ -116,6 +139,19 @@ impl Generations {
     pub(crate) fn end(&mut self, view: AttemptId) {
         if let Some(index) = self.position(view) {
             self.remove(index);
+            if view.is_of_backup() {
+                self.backups -= 1;
+                self.enforce_budget();
+            }
+        }
+    }
+
+    /// Ends the generations of backups.
+    pub(crate) fn end_backups(&mut self) {
+        while self.serves_backup()
+            && let Some(backup) = self.all.iter().find(|one| one.view.is_of_backup())
+        {
+            self.end(backup.view);
         }
     }
 
@@ -144,7 +180,12 @@ impl Generations {
                 {
                     self.all[heir].note_session(*counter, *ttl);
                 }
-                self.insert(heir, key, || image);
+                self.insert(
+                    heir,
+                    key,
+                    image.as_ref().is_some_and(|it| it.shares_value),
+                    || image,
+                );
             }
         }
         for (ImageKey(key), image) in ended.images {
@@ -176,31 +217,61 @@ impl Generations {
         }
     }
 
-    /// Adds an image, unless the generation has an earlier one.
-    fn insert(&mut self, index: usize, key: Key, image: impl FnOnce() -> Option<BeforeImage>) {
-        if let btree_map::Entry::Vacant(vacant) = self.all[index].images.entry(ImageKey(key)) {
-            let image = image();
-            self.bytes += image_bytes(&vacant.key().0, image.as_ref());
-            vacant.insert(image);
+    /// Adds the image for a change that `keeps_value`, or not, unless the generation has an earlier one.
+    fn insert(
+        &mut self,
+        index: usize,
+        key: Key,
+        keeps_value: bool,
+        image: impl FnOnce() -> Option<BeforeImage>,
+    ) {
+        match self.all[index].images.entry(ImageKey(key)) {
+            btree_map::Entry::Vacant(vacant) => {
+                let image = image();
+                self.bytes += image_bytes(&vacant.key().0, image.as_ref());
+                vacant.insert(image);
+            }
+            btree_map::Entry::Occupied(earlier) => {
+                if let Some(image) = earlier.into_mut() {
+                    self.bytes -= image.bytes();
+                    image.shares_value &= keeps_value;
+                    self.bytes += image.bytes();
+                }
+            }
         }
     }
 
     /// Records the entry that `key` has before a change. Beyond the budget the oldest images are dropped.
-    pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>) {
+    pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>, change: Change) {
         let Some(newest) = self.newest_with(key) else {
             return;
         };
+        // A key that has come and gone needs no image.
+        let images = &mut self.all[newest].images;
+        if change == Change::Removal && matches!(images.get(key.as_bytes()), Some(None)) {
+            images.remove(key.as_bytes());
+            self.bytes -= image_bytes(key, None);
+            return;
+        }
         // The write of a later version has recorded the image already. Most writes of a busy key end here.
         if before.is_some_and(|entry| entry.counter > self.all[newest].counter) {
             return;
         }
-        self.insert(newest, key.clone(), || before.map(BeforeImage::from));
+        let keeps_value = change == Change::Deadline;
+        let image = || Some(BeforeImage::new(before?, keeps_value));
+        self.insert(newest, key.clone(), keeps_value, image);
         self.enforce_budget();
+    }
+
+    /// Whether a new value for `key`, which has `entry`, would leave its old value here.
+    pub(crate) fn would_keep(&self, key: &Key, entry: Entry<'_>) -> bool {
+        self.newest_with(key)
+            .is_some_and(|newest| entry.counter <= self.all[newest].counter)
     }
 
     /// Drops the oldest images until the rest fits the budget.
     pub(crate) fn enforce_budget(&mut self) {
-        while self.bytes > self.budget {
+        while self.bytes() > self.budget {
             self.drop_oldest_images();
         }
     }

@@ -13,7 +13,7 @@ use trandb_common::{Key, Value};
 use super::{
     deadlines::Deadlines,
     entry::{Entry, SlotNumber, Undo},
-    generations::Generations,
+    generations::{Change, Generations},
     hash_index::HashIndex,
     slots::Slots,
     sorted_keys::SortedKeys,
@@ -30,8 +30,6 @@ pub(crate) struct KeyMap {
     /// Empty from [`suspend_order`](Self::suspend_order) until the order is needed.
     sorted_keys: OnceLock<SortedKeys>,
     undo_log: UndoLog<Key, Undo>,
-    /// A second undo log, so that snapshots go on during a backup.
-    backup: Option<(SnapshotHandle, UndoLog<Key, Undo>)>,
     generations: Generations,
 }
 
@@ -179,7 +177,7 @@ impl KeyMap {
         self.remove_with(key, record, removed)
     }
 
-    /// Like [`remove`](Self::remove), for an entry that no backup and no view reads.
+    /// Like [`remove`](Self::remove), for an entry that no view reads.
     pub(crate) fn discard(&mut self, key: &Key, removed: impl FnOnce(Entry<'_>)) {
         let record = |map: &mut Self, key: &Key, found: Option<SlotNumber>| {
             let deadline = |slot: SlotNumber| map.deadlines.get(slot.index());
@@ -200,9 +198,6 @@ impl KeyMap {
         };
         record(self, key, Some(found));
         self.undo_log.note_removal(key);
-        if let Some((_, log)) = &mut self.backup {
-            log.note_removal(key);
-        }
         removed(self.slots.get(found));
         let freed = self.set_deadline(found, None);
         if let Some(order) = self.sorted_keys.get_mut() {
@@ -232,28 +227,21 @@ impl KeyMap {
                     .with_deadline(self.deadlines.get(slot.index())),
             )
         };
-        let undo = || {
-            let entry = before()?;
-            let is_same = |(counter, value): (_, &Value)| {
+        let keeps_value = || {
+            let is_same = |(entry, (counter, value)): (Entry<'_>, (_, &Value))| {
                 counter == entry.counter && value.as_bytes() == entry.value
             };
-            Some(Undo::new(entry, after.is_some_and(is_same)))
+            before().zip(after).is_some_and(is_same)
         };
-        self.undo_log.record(key, undo);
-        if let Some((_, log)) = &mut self.backup {
-            log.record(key, undo);
-        }
+        self.undo_log
+            .record(key, || Some(Undo::new(before()?, keeps_value())));
         if !self.generations.is_empty() {
-            self.generations.record(key, before());
-        }
-    }
-
-    /// Records the before-image of `key` for a backup ahead of its change, with another deadline.
-    pub(crate) fn record_for_backup(&mut self, key: &Key, deadline: Option<LogTime>) {
-        let found = self.find(key);
-        let before = found.map(|slot| self.slots.get(slot).with_deadline(deadline));
-        if let Some((_, log)) = &mut self.backup {
-            log.record(key, || before.map(|entry| Undo::new(entry, false)));
+            let change = match after {
+                None => Change::Removal,
+                _ if keeps_value() => Change::Deadline,
+                _ => Change::Value,
+            };
+            self.generations.record(key, before(), change);
         }
     }
 
@@ -309,18 +297,16 @@ impl KeyMap {
         self.undo_log.end_snapshot();
     }
 
-    /// The memory of the before-images, in bytes.
+    /// The memory of the before-images for a snapshot or a backup, in bytes.
     pub(crate) fn undo_bytes(&self) -> u64 {
-        self.undo_log.bytes() + self.backup.as_ref().map_or(0, |(_, log)| log.bytes())
+        self.undo_log.bytes() + self.generations.backup_bytes()
     }
 
-    /// Whether a change of `key` would record a before-image.
+    /// Whether a change of `key` would record such a before-image.
     pub(crate) fn would_record(&self, key: &Key) -> bool {
+        let is_backed_up = |entry| self.generations.would_keep(key, entry);
         self.undo_log.would_record(key)
-            || self
-                .backup
-                .as_ref()
-                .is_some_and(|(_, log)| log.would_record(key))
+            || (self.generations.serves_backup() && self.get(key).is_some_and(is_backed_up))
     }
 
     /// The entries after `after` as they were when the snapshot began, in byte order. Returns
@@ -330,37 +316,11 @@ impl KeyMap {
         handle: &SnapshotHandle,
         after: Option<&Key>,
     ) -> Option<impl Iterator<Item = Entry<'_>>> {
-        self.iter_undone(&self.undo_log, handle, after)
-    }
-
-    /// Keeps a view of the current entries for a backup.
-    pub(crate) fn begin_backup(&mut self) {
-        let (handle, log) = self.backup.insert(Default::default());
-        log.begin_snapshot(handle);
-    }
-
-    pub(crate) fn end_backup(&mut self) {
-        self.backup = None;
-    }
-
-    /// The entries after `after` as they were when the backup began, in byte order.
-    pub(crate) fn iter_at_backup(
-        &self,
-        after: Option<&Key>,
-    ) -> Option<impl Iterator<Item = Entry<'_>>> {
-        let (handle, log) = self.backup.as_ref()?;
-        self.iter_undone(log, handle, after)
-    }
-
-    fn iter_undone<'a>(
-        &'a self,
-        log: &'a UndoLog<Key, Undo>,
-        handle: &SnapshotHandle,
-        after: Option<&Key>,
-    ) -> Option<impl Iterator<Item = Entry<'a>>> {
         let now = self.iter_from(after.map_or("", Key::as_str), after.is_none());
         let now = now.map(|entry| (entry.key, entry));
-        let entries = log.iter_at_snapshot(handle, after, now, Key::as_bytes)?;
+        let entries = self
+            .undo_log
+            .iter_at_snapshot(handle, after, now, Key::as_bytes)?;
         Some(entries.map(|(_, entry)| entry))
     }
 }
@@ -407,7 +367,6 @@ impl KeyMapBuilder {
             deadlines: self.deadlines,
             sorted_keys: self.sorted_keys.into(),
             undo_log: UndoLog::default(),
-            backup: None,
             generations: Generations::default(),
         }
     }

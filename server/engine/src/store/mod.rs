@@ -10,6 +10,7 @@ pub(super) mod hash_index;
 pub(super) mod key_map;
 pub(super) mod large_entries;
 pub(crate) mod prefix_search;
+pub(super) mod recent_changes;
 pub(super) mod session_tables;
 pub(super) mod slab;
 pub(super) mod slots;

@@ -30,6 +30,8 @@ pub struct ValidTransaction {
     retains_results: bool,
     notes_outcome: bool,
     has_highest_home: bool,
+    /// The number of checks, at the end, that stand for [locks](Self::guarded_by).
+    lock_checks: usize,
 }
 
 impl ValidTransaction {
@@ -58,6 +60,7 @@ impl ValidTransaction {
             retains_results: false,
             notes_outcome: false,
             has_highest_home: false,
+            lock_checks: 0,
         })
     }
 
@@ -79,6 +82,7 @@ impl ValidTransaction {
             retains_results: false,
             notes_outcome: false,
             has_highest_home: false,
+            lock_checks: 0,
         })
     }
 
@@ -92,6 +96,24 @@ impl ValidTransaction {
         Arc::make_mut(&mut self.operations).checks = Vec::new();
         self.predicates = Some(Arc::new(predicates));
         self
+    }
+
+    /// Adds a check for each of the `locks` that the writes need, unless the body has that check. They do not count
+    /// towards the limits.
+    #[must_use]
+    pub fn guarded_by(mut self, mut locks: Vec<Check>) -> Self {
+        locks.retain(|lock| self.has_writes() && !self.operations.checks.contains(lock));
+        self.lock_checks = locks.len();
+        if !locks.is_empty() {
+            Arc::make_mut(&mut self.operations).checks.extend(locks);
+        }
+        self
+    }
+
+    /// The checks that [`guarded_by`](Self::guarded_by) has added.
+    pub fn lock_checks(&self) -> &[Check] {
+        let checks = &self.operations.checks;
+        &checks[checks.len() - self.lock_checks..]
     }
 
     /// Makes the home retain the results with a retained outcome. It needs shards that know

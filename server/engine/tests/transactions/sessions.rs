@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use trandb_common::SessionId;
 use trandb_engine::{
-    AttemptId, Backup, BackupStep, Command, Condition, Mutation, Query, QueryReply, Renewals,
-    Reply, SessionQuery, SessionReply, SessionState, SessionStep, ShardId, TimedWrite,
-    TransactionOutcome, ViewRead, ViewReply,
+    Command, Condition, Mutation, Query, QueryReply, Renewals, Reply, SessionQuery, SessionReply,
+    SessionState, SessionStep, ShardId, TimedWrite, TransactionOutcome, ViewRead, ViewReply,
 };
 
 use super::{
@@ -117,18 +116,6 @@ fn full_session_takes_only_its_own_keys() {
 fn copies_of_keys_expire_like_their_session() {
     let (mut world, session) = with_session();
     assert!(commits(&mut world, session, "a@0=1 b@0=1 c@0=1 d@0=1"));
-    let (attempt, now) = (AttemptId(u128::MAX - 9), world.now);
-    for step in [BackupStep::Lock, BackupStep::Read] {
-        let _ = world.apply(
-            ShardId(0),
-            &Command::Backup(Backup {
-                attempt,
-                step,
-                expires: now.after(Duration::from_mins(1)),
-                now,
-            }),
-        );
-    }
     let round = Round::opened(0, "", &mut world);
     world.now.0 += 3_000;
     // One key stays as it is, and the others change in each possible way.
@@ -141,16 +128,16 @@ fn copies_of_keys_expire_like_their_session() {
         ttl: Some(seconds(2)),
     }));
 
-    let backup = world.shards[0].backup_page(attempt, None).expect("a page");
-    let ttls: Vec<_> = backup.entries.iter().map(|(.., ttl)| *ttl).collect();
-    assert_eq!(ttls, [Some(seconds(10)); 4]);
     let Ok([ViewReply::Keys(rows)]) = &round
         .read(&world, &ViewRead::Keys(keys.into()))
         .map(|all| <[_; 1]>::try_from(all).expect("one shard"))
     else {
         panic!("no rows");
     };
-    assert_eq!(rows.iter().map(|row| row.ttl).collect::<Vec<_>>(), ttls);
+    assert_eq!(
+        rows.iter().map(|row| row.ttl).collect::<Vec<_>>(),
+        [Some(seconds(10)); 4]
+    );
 }
 
 #[test]

@@ -154,7 +154,7 @@ async fn unavailable_shard_delays_other_writes_by_half_a_second() {
     };
     tokio::select! {
         biased;
-        begun = harness.0.begin_backup() => assert_eq!(begun.err(), Some(BackupError::LockTimeout)),
+        begun = harness.0.begin_backup() => assert_eq!(begun.err(), Some(BackupError::Unavailable)),
         () = write => {}
     }
 }

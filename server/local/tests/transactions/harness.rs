@@ -173,12 +173,7 @@ impl Hook<LocalShards> for CommandFaults {
         deadline: Instant,
     ) -> Result<QueryReply, ShardError> {
         let is_unavailable = self.unavailable.load(Ordering::Relaxed) == shard.0;
-        if is_unavailable
-            && matches!(
-                query,
-                Query::TransactionStatus(_) | Query::BackupPage { .. }
-            )
-        {
+        if is_unavailable && matches!(query, Query::TransactionStatus(_) | Query::View(..)) {
             return Err(ShardError::Unavailable);
         }
         inner.query(shard, query, deadline).await

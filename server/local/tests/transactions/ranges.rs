@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 use trandb_common::{Key, limits::LOCK_WAIT_MAX};
-use trandb_database::{Error, ShownTtl, shards::ShardError, transactions::TransactionSpec};
+use trandb_database::{Error, ShownTtl, Source, shards::ShardError, transactions::TransactionSpec};
 use trandb_engine::{Condition, ListQuery, Mutation, Step, Ttl};
 
 use super::harness::{
@@ -141,8 +141,11 @@ async fn consistent_read_notices_a_change_of_expiry() {
             sleep(DELAY).await;
             Ok(is_repeated)
         };
-        let result = harness.0.at_one_moment(&range, read, |_| None).await;
-        assert_eq!(result, Ok((is_in_range, true)), "{prefix}: {writes:?}");
+        let result = harness
+            .0
+            .at_one_moment((prefix, &[range]), None, read, |_| None)
+            .await;
+        assert_eq!(result, Ok((is_in_range, None)), "{prefix}: {writes:?}");
     }
 }
 
@@ -187,12 +190,12 @@ async fn all_ranges_of_a_read_have_one_time() {
         committed.expect("no conflict");
         let ranges = ["a/", "b"].map(|prefix| ListQuery::new(prefix, 10));
         let found = if is_count {
-            harness.0.count_in(None, &ranges).await
+            harness.0.count_in(Source::Present, &ranges).await
         } else {
             let page = harness
                 .0
                 .list_in(
-                    None,
+                    Source::Present,
                     &ranges,
                     &trandb_engine::Folders::default(),
                     ShownTtl::Own,

@@ -21,7 +21,7 @@ use trandb_security::{Principal, Right};
 use crate::routes::{
     Inner,
     keys::{Target, authorized_target},
-    many_keys::deletion_unknown,
+    range_deletion::deletion_unknown,
     sessions::closing_unknown,
     table, transactions as handlers,
 };

@@ -22,7 +22,7 @@ const KEYS_PER_SCAN = 1000;
 
 /** @type {(route: string, query: object, signal: AbortSignal) => Promise<object>} */
 async function readRange(route, query, signal) {
-  return await (await request(`${route}?${new URLSearchParams(query)}`, { signal })).json();
+  return await (await request(`${route}?${new URLSearchParams({ ...query, consistent: false })}`, { signal })).json();
 }
 
 /** @type {(key: string, prefix: string) => ?string} Returns the folder below `prefix` that has `key`, if any. */

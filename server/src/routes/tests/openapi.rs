@@ -169,6 +169,8 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
     }
     let mut parameters = parameters.as_array().cloned().unwrap_or_default();
     parameters.extend(WRITES.contains(&id.as_str()).then(write_id_parameter));
+    let is_write = WRITES.contains(&id.as_str()) || id == "delete_many";
+    parameters.extend(is_write.then(lock_parameter));
     if STALE_READS.contains(&id.as_str()) {
         parameters.extend(stale_parameters());
     }
@@ -180,7 +182,7 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
         // An empty body is an empty value, adds 1, or leaves all options at their defaults.
         body["required"] = (!matches!(
             id.as_str(),
-            "put" | "append" | "add" | "open_snapshot" | "open_session"
+            "put" | "append" | "add" | "open_snapshot" | "renew_snapshot" | "open_session"
         ))
         .into();
     }
@@ -223,6 +225,14 @@ fn complete_operation(operation: &mut Value, errors: &[ErrorCode]) {
         operation["responses"]["200"]["links"][name] =
             json!({ "operationId": next, "parameters": parameters });
     }
+}
+
+fn lock_parameter() -> Value {
+    json!({
+        "name": "Trandb-Lock", "in": "header", "required": false,
+        "description": "The locks that the write needs, as `KEY=VERSION, …` with percent-encoded keys",
+        "schema": { "type": "string" },
+    })
 }
 
 fn stale_parameters() -> [Value; 2] {

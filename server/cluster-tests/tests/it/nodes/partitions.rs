@@ -8,7 +8,7 @@ use trandb_common::{
     predicate::{Predicates, RangeRead},
 };
 use trandb_database::{
-    Error,
+    Error, Source,
     transactions::{Committed, TransactionSpec},
     watch::{Selection, WatchError, Watcher},
 };
@@ -170,8 +170,10 @@ async fn partition_works_while_other_shards_are_down() {
         database.list(all.clone()).await.map(|it| it.keys.len()),
         Ok(100)
     );
-    let counted = database.at_one_moment(&all, |_| database.count(all.clone()), |_| None);
-    assert_eq!(counted.await, Ok((100, true)));
+    let ranges = std::slice::from_ref(&all);
+    let count = |source| database.count_in(source, ranges);
+    let counted = database.at_one_moment((tenant, ranges), None, count, |_| None);
+    assert_eq!(counted.await, Ok((100, None)));
     assert!(database.watch_with_present_keys(&selection).await.is_ok());
 
     let snapshots = database.snapshots();
@@ -309,7 +311,12 @@ async fn watches_and_sessions_follow_their_partition() {
     within(20, "a split", || cluster.router(first).layout().has_split()).await;
     put_key(database, &format!("{tenant}b"), "v").await;
     let all = [ListQuery::new(tenant, 0)];
-    assert_eq!(database.count_in(Some(snapshot.id()), &all).await, Ok(0));
+    assert_eq!(
+        database
+            .count_in(Source::Snapshot(snapshot.id()), &all)
+            .await,
+        Ok(0)
+    );
     assert_eq!(database.snapshots().end(snapshot.id()).await, Ok(()));
     cluster.double_tenants(4).await;
     put_key(database, &format!("{tenant}c"), "v").await;

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use trandb_common::{
     Key, KeyRange, Partitioning, Ttl, Version, limits::SNAPSHOT_WATCH_GRACE, predicate::RangeRead,
 };
-use trandb_database::watch::Selection;
+use trandb_database::{Source, watch::Selection};
 use trandb_engine::{
     AttemptId, Condition, ListQuery, Query, QueryReply, Shard, ShardId, SplitStage, ViewRead,
     ViewReply,
@@ -233,7 +233,7 @@ async fn snapshot_and_backup_outlast_a_split_and_delay_the_next() {
         );
         assert_eq!(
             database
-                .count_in(Some(id), &[ListQuery::new("k/", 0)])
+                .count_in(Source::Snapshot(id), &[ListQuery::new("k/", 0)])
                 .await,
             Ok(KEYS as u64)
         );

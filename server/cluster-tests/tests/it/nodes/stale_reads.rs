@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 use trandb_common::{KeyRange, Value, predicate::RangeRead};
-use trandb_database::{Error, ShownTtl, cluster_admin::ReplicaAge};
+use trandb_database::{Error, ShownTtl, Source, cluster_admin::ReplicaAge};
 use trandb_engine::{AttemptId, Folders, ListQuery};
 
 use super::{
@@ -116,7 +116,7 @@ async fn lone_node_reads_ranges_of_all_shards() {
     ] {
         listings.push((
             database
-                .list_in(None, &ranges, &folders, shown)
+                .list_in(Source::Present, &ranges, &folders, shown)
                 .await
                 .unwrap(),
             folders,

@@ -24,19 +24,7 @@ impl ShardRequest {
             Self::Unresolved { since, limit } => {
                 ShardResponse::Unresolved(shard.unresolved(*since, *limit))
             }
-            Self::BackupPage { attempt, after } => {
-                match shard.backup_page(*attempt, after.as_ref()) {
-                    Some(page) if page.entries.iter().any(|(.., ttl)| ttl.is_some()) => {
-                        ShardResponse::BackupPage(page)
-                    }
-                    page => ShardResponse::PermanentEntries(page.map(|page| {
-                        page.entries
-                            .into_iter()
-                            .map(|(key, value, _)| (key, value))
-                            .collect()
-                    })),
-                }
-            }
+            Self::BackupPage { .. } => ShardResponse::NoBackupPage(None),
         })
     }
 }

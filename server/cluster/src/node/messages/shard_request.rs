@@ -22,6 +22,7 @@ pub(crate) enum ShardRequest {
         since: LogTime,
         limit: usize,
     },
+    /// Only nodes of protocol version 14 send this.
     BackupPage {
         attempt: AttemptId,
         after: Option<Key>,
@@ -46,7 +47,6 @@ impl ShardRequest {
             Query::List(range) => Self::List(Box::new(range)),
             Query::TransactionStatus(transaction) => Self::TransactionStatus(transaction),
             Query::Unresolved { since, limit } => Self::Unresolved { since, limit },
-            Query::BackupPage { attempt, after } => Self::BackupPage { attempt, after },
             query => Self::Query(Box::new(query)),
         }
     }

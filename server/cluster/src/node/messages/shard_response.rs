@@ -1,9 +1,9 @@
 //! The response of a shard, and the splits that travel with it.
 
 use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Partitioning, Value};
+use trandb_common::Partitioning;
 use trandb_engine::{
-    BackupPage, ListedEntry, QueryReply, ReadReply, Reply, TransactionStatus, Unresolved, Unsettled,
+    ListedEntry, QueryReply, ReadReply, Reply, TransactionStatus, Unresolved, Unsettled,
 };
 
 use super::{request_error::RouteError, shard_request::Unused};
@@ -20,9 +20,8 @@ pub(crate) enum ShardResponse {
     Unused(Unused),
     TransactionStatus(Option<TransactionStatus>),
     Unresolved(Unresolved),
-    /// A page without an expiring key.
-    PermanentEntries(Option<Vec<(Key, Value)>>),
-    BackupPage(BackupPage),
+    NoBackupPage(Option<Unused>),
+    UnusedToo(Unused),
     Listed(Vec<ListedEntry>),
     Query(QueryReply),
     /// The replies for the first keys, up to [`Limit::BatchBytes`].
@@ -94,6 +93,7 @@ impl ShardResponse {
             Self::Executed(_)
             | Self::Read(_)
             | Self::ReadBatch(_)
+            | Self::NoBackupPage(_)
             | Self::TurnedAway
             | Self::AfterSplits(..)
             | Self::AfterPartitionedSplits(..) => {
@@ -101,16 +101,9 @@ impl ShardResponse {
             }
             Self::Query(reply) => reply,
             Self::Listed(keys) => QueryReply::List(keys),
-            Self::Unused(never) => match never {},
+            Self::Unused(never) | Self::UnusedToo(never) => match never {},
             Self::TransactionStatus(status) => QueryReply::TransactionStatus(status),
             Self::Unresolved(unresolved) => QueryReply::Unresolved(unresolved),
-            Self::BackupPage(page) => QueryReply::BackupPage(Some(page)),
-            Self::PermanentEntries(entries) => QueryReply::BackupPage(entries.map(|entries| {
-                let entries = entries.into_iter().map(|(key, value)| (key, value, None));
-                BackupPage {
-                    entries: entries.collect(),
-                }
-            })),
         })
     }
 }
