@@ -23,8 +23,8 @@ pub struct ClusterPlan {
     pub join_ms: u64,
     /// Replicas per shard, or one per node if there are fewer nodes.
     pub replicas: u8,
-    /// Offsets of the wall clocks, in milliseconds. Each new process takes the next one,
-    /// cyclically.
+    /// Offsets of the wall clocks, in milliseconds. Each host has its own, and the first host takes another one
+    /// at each start.
     pub clock_offsets_ms: Vec<u64>,
     /// Size at which logs are compacted, in bytes.
     pub log_compact_at_bytes: usize,

@@ -1,9 +1,9 @@
 //! The clock of a cluster, whose time its commands carry as log time.
 //!
-//! The cluster starts with the wall clock of the node that bootstraps it, and ignores all others. A
+//! The cluster starts with the wall clock of the node that bootstraps it. A
 //! node receives the time when it joins and advances it by a monotonic clock. A node whose clock is
 //! slow or was suspended catches up, since every probe response carries the time. A node that restarts
-//! without contact to any other one goes on from the time of its logs.
+//! goes on from the time of its logs, and adds the downtime that two wall clocks confirm.
 //!
 //! So the time never runs backwards, and all nodes share it. It jumps when nodes meet that have counted
 //! apart. No promise depends on its pace: keys and outcomes expire by the [steady

@@ -236,7 +236,7 @@ fn node_config(
             ..group::Settings::default()
         },
         random: random_source(rng),
-        wall_clock: node_clock(incarnation, plan),
+        wall_clock: node_clock(host, incarnation, plan),
     }
 }
 
@@ -244,10 +244,17 @@ fn shard_count(scenario: &Scenario) -> NonZeroU16 {
     NonZeroU16::new(scenario.setup.shards).expect("a scenario has shards")
 }
 
-/// Returns the wall clock of a process, with the next offset of the plan.
-fn node_clock(incarnation: u64, plan: &ClusterPlan) -> Arc<dyn Fn() -> LogTime + Send + Sync> {
+/// Returns the wall clock of a process, with an offset of the plan. Only one host's clock steps while it is down.
+fn node_clock(
+    host: usize,
+    incarnation: u64,
+    plan: &ClusterPlan,
+) -> Arc<dyn Fn() -> LogTime + Send + Sync> {
     let clocks = plan.clock_offsets_ms.iter().cycle();
-    let place = usize::try_from(incarnation).expect("a short run");
+    let place = match host % COPY_OFFSET {
+        1 => usize::try_from(incarnation).expect("a short run"),
+        other => other,
+    };
     let ahead = clocks.copied().nth(place).unwrap_or(0);
     Arc::new(move || LogTime(wall_clock::now() + ahead))
 }

@@ -7,6 +7,7 @@ use std::{
 
 use tokio::sync::{Semaphore, watch};
 use trandb_database::task;
+use trandb_engine::LogTime;
 use trandb_engine::ShardId;
 
 use super::{
@@ -114,31 +115,34 @@ impl Node {
             membership_changes: Semaphore::new(MEMBERSHIP_CHANGES_MAX),
             recovery_step: parking_lot::Mutex::default(),
         });
-        context.resume_clock();
-        context.spawn_loops(history, has_restarted);
+        let log_end = context.resume_clock();
+        context.spawn_loops(history, has_restarted.then_some(log_end));
         Ok(context.start_services())
     }
 }
 
 impl Context {
-    /// The cluster's time stands still while all nodes are down. The time of an outdated replica does not count: the
-    /// recovered cluster may be far behind it, and a jump would end its watches.
-    fn resume_clock(&self) {
+    /// Continues the cluster's time from the logs, and returns their latest time. The time of an outdated replica does not
+    /// count: the recovered cluster may be far behind it, and a jump would end its watches.
+    fn resume_clock(&self) -> LogTime {
+        let mut log_end = LogTime::default();
         for replica in self.groups.current_replicas() {
             // The last entries are applied only after an election. Their time counts now: it would otherwise
             // reach the other shards later, as a jump.
             let times = replica.unapplied_commands().filter_map(|it| it.time());
-            self.clock.advance_to(times.max().unwrap_or_default());
+            log_end = times.fold(log_end, LogTime::max);
             replica.read_with(|replica| {
                 let shard = replica.shard();
-                self.clock.advance_to(shard.clock());
+                log_end = log_end.max(shard.clock());
                 (self.clock).advance_to(shard.change_log_end().unwrap_or_default());
             });
         }
+        self.clock.advance_to(log_end);
+        log_end
     }
 
-    /// Spawns the loops that need nothing but the context.
-    fn spawn_loops(self: &Arc<Self>, history: AddressHistory, has_restarted: bool) {
+    /// Spawns the loops that need nothing but the context. A node that has restarted has a `log_end`.
+    fn spawn_loops(self: &Arc<Self>, history: AddressHistory, log_end: Option<LogTime>) {
         let this = || Arc::clone(self);
         // A node without a data directory cannot move: it joins as a new one.
         if let Some(disk) = &self.disk {
@@ -148,8 +152,8 @@ impl Context {
             task::spawn(this().write_snapshots(Arc::clone(journal)));
             task::spawn(this().keep_checkpoints(Arc::clone(journal)));
         }
-        if has_restarted {
-            task::spawn(this().catch_up());
+        if let Some(log_end) = log_end {
+            task::spawn(this().catch_up(log_end));
         }
         this().spawn_reconcilers();
         task::spawn(this().probe_peers());

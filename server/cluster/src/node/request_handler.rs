@@ -128,6 +128,7 @@ async fn handle_peer_request(
         }
         PeerRequest::ConfirmLeadership(claims) => encode(&confirm_claims(groups, from, &claims)),
         PeerRequest::Time => encode(&member.local_shards.clock.precise_now()),
+        PeerRequest::EstimatedTime => encode(&member.context.estimated_time()),
         PeerRequest::ReplicaSummaries => {
             let rows = summaries(groups).into_iter().map(|it| {
                 let log = (it.epoch, it.last, it.leader, it.is_leader);

@@ -1,10 +1,10 @@
 //! Times to live across jumps of the cluster's time, new leaders and restarts.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use trandb_engine::{
-    Command, Condition, ListQuery, Mutation, Query, QueryReply, ReadReply, TimedWrite, Ttl,
+    Command, Condition, ListQuery, LogTime, Mutation, Query, QueryReply, ReadReply, TimedWrite, Ttl,
 };
 use trandb_storage::Fsync;
 
@@ -80,6 +80,49 @@ async fn lock_outlasts_a_restart_of_all_nodes() {
         jump(cluster);
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_to_live_counts_an_outage_although_one_clock_is_wrong() {
+    const HOUR_MS: i64 = 3_600_000;
+    let began = Instant::now();
+    let clock = move |error_ms: i64| -> Arc<dyn Fn() -> LogTime + Send + Sync> {
+        let start = LogTime((10 * HOUR_MS + error_ms).cast_unsigned());
+        Arc::new(move || start.after(began.elapsed()))
+    };
+    // Machine 1 leads the shard. Without machine 2, only its own clock and that of machine 0 know the time.
+    for (wrong, error_ms, returning) in [
+        (0, 0, 3),
+        (0, HOUR_MS, 3),
+        (1, HOUR_MS, 3),
+        (0, HOUR_MS, 2),
+        (1, HOUR_MS, 2),
+        (2, -HOUR_MS, 3),
+    ] {
+        let cluster = Cluster::new(3).with(|config| config.wall_clock = clock(0));
+        let mut cluster = cluster.on_disks(Fsync::Always).run().await;
+        let (taken, ttl) = (Instant::now(), Duration::from_secs(60));
+        write_expiring(&cluster, ttl).await;
+        cluster.crash(&[0, 1, 2]);
+        sleep(Duration::from_secs(50)).await;
+        cluster.machines[wrong].config.wall_clock = clock(error_ms);
+        (0..returning).for_each(|machine| cluster.start(machine));
+        while cluster
+            .try_read(0, "lock", 10)
+            .await
+            .expect("a leader")
+            .is_some()
+        {
+            sleep(Duration::from_millis(100)).await;
+            let (keys, now) = (vec![key("lock")], cluster.node(0).clock().now());
+            let _ = cluster.execute(0, &Command::Expire { keys, now }).await;
+        }
+        let lasted = taken.elapsed();
+        assert!(
+            (ttl..ttl + Duration::from_secs(2)).contains(&lasted),
+            "{wrong} {error_ms} {returning}: {lasted:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

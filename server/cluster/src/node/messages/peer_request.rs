@@ -74,6 +74,8 @@ pub(crate) enum PeerRequest {
     /// addresses](crate::node::membership::relocation). Without addresses it shuts down. The response is whether the
     /// cluster map has the announcement.
     Announce(u64, Option<NodeInfo>),
+    /// Fetches whether the receiver serves, and the `LogTime` that the cluster would have if it had never been down.
+    EstimatedTime,
 }
 
 /// A request for a shard that the receiver leads.

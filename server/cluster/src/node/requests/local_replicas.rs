@@ -117,7 +117,7 @@ impl LocalReplicas {
         {
             return Box::pin(long_counts::count_in_view(group, *view, range.clone())).await;
         }
-        let response = time_jumps::read(group, operation, &self.clock);
+        let response = time_jumps::read(group, operation, &self.clock, self.groups.downtime.get());
         match (operation, response) {
             (ShardRequest::Query(query), Some(ShardResponse::Query(reply)))
                 if reply.is_locked() =>
@@ -290,7 +290,9 @@ impl LocalReplicas {
             let shard = replica.shard();
             let log_time = shard.clock().0.saturating_sub(LOG_TIME_LEAD_MAX_MS);
             self.clock.advance_to(LogTime(log_time));
-            replica.steady_clock().steady_time(shard, &leadership)
+            replica
+                .steady_clock()
+                .steady_time(shard, &leadership, self.groups.downtime.get())
         })))
     }
 }

@@ -10,7 +10,7 @@ use trandb_engine::{LogTime, Query, ReadReply, SessionQuery};
 use crate::{
     group::RaftGroup,
     node::messages::{shard_request::ShardRequest, shard_response::ShardResponse},
-    node::replicas::replica::Replica,
+    node::replicas::{replica::Replica, steady_clock::Downtime},
 };
 
 /// Clocks that differ by up to this many milliseconds have not jumped.
@@ -21,6 +21,7 @@ pub(super) fn read(
     group: &RaftGroup<Replica>,
     request: &ShardRequest,
     clock: &Clock,
+    downtime: Option<&Downtime>,
 ) -> Option<ShardResponse> {
     let mut response = group.read_with(|replica| request.read_from(replica.shard()))?;
     let now = match readers_time(request) {
@@ -33,7 +34,9 @@ pub(super) fn read(
     };
     let jump_ms = |replica: &Replica| {
         let shard = replica.shard();
-        let steady_time = replica.steady_clock().steady_time(shard, &leadership);
+        let steady_time = replica
+            .steady_clock()
+            .steady_time(shard, &leadership, downtime);
         let elapsed_ms = steady_time.0.saturating_sub(shard.steady_time().0);
         now.0.saturating_sub(shard.clock().0 + elapsed_ms)
     };

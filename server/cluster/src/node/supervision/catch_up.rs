@@ -12,6 +12,9 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join;
+use trandb_engine::LogTime;
+
 use crate::{
     group::{LogPosition, RaftGroup, StateMachine},
     ids::{Epoch, GroupId},
@@ -27,13 +30,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 type LogEnds = BTreeMap<(GroupId, Epoch), LogPosition>;
 
 impl Context {
-    /// Waits until all replicas have caught up, and then marks this node as up in the cluster map.
-    pub(in crate::node) async fn catch_up(self: Arc<Self>) {
+    /// Waits until all replicas have caught up, and then marks this node as up in the cluster map. `log_end` is the
+    /// latest time in its logs.
+    pub(in crate::node) async fn catch_up(self: Arc<Self>, log_end: LogTime) {
         let mut targets = LogEnds::new();
         while self.lifecycle.next_round(POLL_INTERVAL).await {
-            let holdings = Holdings::collect(&self.groups, &self.peers).await;
+            let collecting = Holdings::collect(&self.groups, &self.peers);
+            let (holdings, downtime) = join(collecting, self.measure_downtime(log_end)).await;
             let epoch = self.groups.members_group.map_epoch();
             if (holdings.leader(GroupId::MEMBERS)).is_some_and(|(_, it)| it.epoch == epoch) {
+                if let Some(downtime) = downtime {
+                    self.clock.advance_to(downtime.until);
+                    let _ = self.groups.downtime.set(downtime);
+                }
                 self.groups.awaits_majority.store(false, Ordering::Relaxed);
             }
             // Update a target only in a new term. Under constant writes a moving target would never be reached.

@@ -29,6 +29,7 @@ impl Context {
     /// Asks other members for their time until the node stops.
     pub(in crate::node) async fn sync_clock(self: Arc<Self>) {
         for round in 0.. {
+            self.store_clocks().await;
             let interval = if round < FIRST_ROUNDS {
                 FIRST_SYNC_INTERVAL
             } else {

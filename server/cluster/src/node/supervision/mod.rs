@@ -3,6 +3,7 @@
 mod catch_up;
 mod clock_sync;
 pub(super) mod consistency;
+mod downtime;
 mod prober;
 pub(super) mod retirement;
 mod snapshot_scheduler;

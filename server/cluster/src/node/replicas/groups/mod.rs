@@ -1,7 +1,7 @@
 //! The replicas of a member: one of the members group, and those of its shards.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
@@ -15,6 +15,7 @@ use super::{
     replica::Replica,
     slot::ReplicaSlot,
 };
+use crate::node::replicas::steady_clock::Downtime;
 use crate::{
     cluster_map::{ClusterMap, NodeInfo},
     group::{RaftGroup, StateMachine},
@@ -57,6 +58,8 @@ pub(crate) struct Groups {
     pub(crate) is_frozen: AtomicBool,
     /// Set from a restart until the node has seen a majority of the members. Fewer may be the old nodes of a recovery.
     pub(crate) awaits_majority: AtomicBool,
+    /// The time before the restart that the shards have not counted. It is set before the node serves, or never.
+    pub(crate) downtime: OnceLock<Downtime>,
     /// The number with which this process announces itself; 0 until its first announcement.
     pub(crate) process: AtomicU64,
 }
@@ -90,6 +93,7 @@ impl Groups {
             is_settling: AtomicBool::new(false),
             is_frozen: AtomicBool::new(false),
             awaits_majority: AtomicBool::new(false),
+            downtime: OnceLock::new(),
             process: AtomicU64::new(0),
         };
         groups.follow_map();
