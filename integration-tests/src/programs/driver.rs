@@ -529,7 +529,7 @@ impl<'a, D: Backend> Driver<'a, D> {
         let short_lived = async |has_session_ttls| {
             let listing = Query::List {
                 page: all_keys(1_000),
-                is_consistent: false,
+                consistent: Some(false),
                 has_session_ttls,
                 delimiters: &[],
             };

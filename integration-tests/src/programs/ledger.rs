@@ -152,7 +152,7 @@ fn encode(call: &Call) -> api::Call {
                     limit: None,
                     is_reverse: false,
                 },
-                is_consistent: false,
+                consistent: Some(false),
                 has_session_ttls: false,
                 delimiters: &[],
             };

@@ -171,7 +171,7 @@ impl Target<'_> {
         });
         let count = Query::Count {
             range: Range::default(),
-            is_consistent: false,
+            consistent: Some(false),
         };
         let (mut last, mut waits) = (Intrusion::default(), rng.u8(..5) > 0);
         while !last.is_acknowledged && !*ends.borrow() {
@@ -179,7 +179,7 @@ impl Target<'_> {
             sleep(Duration::from_millis(pause)).await;
             if waits {
                 let reply = self.send(Call::Read(count.clone(), None)).await;
-                waits = !matches!(reply, Reply::Count(1.., _));
+                waits = !matches!(reply, Reply::Count(1..));
                 continue;
             }
             let reply = self.send(put.clone()).await;

@@ -197,6 +197,23 @@ async fn snapshot_shows_a_token_only_its_readable_keys() {
     )
     .await;
     assert_eq!(count.text(), r#"{"count":1}"#);
+
+    // A page opens a snapshot beyond the token's keys, which that token may renew and close.
+    let page = send(&server, "app", Request::get("/keys?limit=1&hold=30")).await;
+    let page: Value = serde_json::from_slice(&page.body).expect("JSON");
+    let held = page["snapshot"].as_str().expect("an id");
+    for (request, status) in [
+        (Request::get(format!("/keys/secret?snapshot={held}")), 403),
+        (Request::post(format!("/snapshots/{all}/renew"), ""), 403),
+        (Request::post(format!("/snapshots/{held}/renew"), ""), 204),
+        (Request::delete(format!("/snapshots/{held}")), 204),
+        (
+            Request::put("/keys/users%2F1", "").header("trandb-lock", "secret=e1-1"),
+            403,
+        ),
+    ] {
+        send(&server, "app", request).await.assert_status(status);
+    }
 }
 
 #[tokio::test]

@@ -36,7 +36,14 @@ const SEEDS: u64 = 150;
 
 /// The parts of the API that no simulated program reaches, by their endings, and the tests that have them.
 const ELSEWHERE: &[(&str, &[&str])] = &[
-    ("contract", &[" x-request-id", "error key_too_long"]),
+    (
+        "contract",
+        &[
+            " x-request-id",
+            "error key_too_long",
+            "DELETE /keys trandb-lock",
+        ],
+    ),
     (
         "simulation::sockets, since a backup uses a thread",
         &["GET /backup"],

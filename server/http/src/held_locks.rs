@@ -9,7 +9,7 @@ use trandb_common::{
     path,
     wire::{sessions::LOCK_HEADER, transaction},
 };
-use trandb_database::{Database, Shards, transactions::Error};
+use trandb_database::transactions::Error;
 use trandb_engine::{Check, ValidTransaction};
 use trandb_security::{Principal, Right};
 
@@ -49,42 +49,25 @@ fn parse_lock(text: &str) -> Option<Check> {
 }
 
 /// Returns the response to the failed transaction `body`, if one of its locks is lost.
-pub async fn loss<S: Shards>(
-    database: &Database<S>,
-    body: &ValidTransaction,
-    error: &Error,
-) -> Option<Rejection> {
-    let Error::Conflict(failed, unmet) = error else {
+pub fn loss(body: &ValidTransaction, error: &Error) -> Option<Rejection> {
+    let Error::Conflict(failed, _) = error else {
         return None;
     };
-    for lock in body.lock_checks() {
-        // The outcome of an earlier attempt names no check. A lost lock never gets its version back.
-        let actual = if failed.is_empty() && unmet.is_empty() {
-            database
-                .get(&lock.key)
-                .await
-                .ok()?
-                .map(|found| found.version)
-        } else {
-            let own = failed
-                .iter()
-                .find(|it| it.key == lock.key && it.expected == lock.version);
-            own.map_or(lock.version, |it| it.actual)
-        };
-        if actual != lock.version {
-            let (key, expected) = (lock.key.clone(), lock.version);
-            let detail = format!(
-                "The lock {key:?} has expired, was deleted, or has another holder. This request changed nothing. Take \
-                 the lock again, and repeat the reads on which the write depends."
-            );
-            let mut problem = Problem::new(ErrorCode::LockLost, detail);
-            problem.failed = Some(vec![transaction::FailedCheck {
-                key,
-                expected,
-                actual,
-            }]);
-            return Some(problem.into());
-        }
-    }
-    None
+    let lost = body.lock_checks().iter().find_map(|lock| {
+        failed
+            .iter()
+            .find(|it| it.key == lock.key && it.expected == lock.version)
+    })?;
+    let detail = format!(
+        "The lock {:?} has expired, was deleted, or has another holder. This request changed nothing. Take the lock \
+         again, and repeat the reads on which the write depends.",
+        lost.key
+    );
+    let mut problem = Problem::new(ErrorCode::LockLost, detail);
+    problem.failed = Some(vec![transaction::FailedCheck {
+        key: lost.key.clone(),
+        expected: lost.expected,
+        actual: lost.actual,
+    }]);
+    Some(problem.into())
 }

@@ -93,7 +93,7 @@ pub async fn transact<S: Shards>(
     };
     let result = database.transact(transaction).await;
     if let Err(error) = &result
-        && let Some(lost) = Box::pin(held_locks::loss(database, &body, error)).await
+        && let Some(lost) = held_locks::loss(&body, error)
     {
         return Err(lost);
     }

@@ -135,9 +135,7 @@ async fn try_step<S: Shards>(
             remaining,
             next: listed.next.filter(|_| remaining > 0),
         })),
-        Err(error @ Error::Conflict(..)) => held_locks::loss(database, &body, &error)
-            .await
-            .map_or(Ok(None), Err),
+        Err(error @ Error::Conflict(..)) => held_locks::loss(&body, &error).map_or(Ok(None), Err),
         Err(Error::Unknown { .. }) => Err(deletion_unknown()),
         Err(error) => Err(error.into()),
     }

@@ -163,7 +163,7 @@ async fn run<S: Shards>(
             encode_read_response(permit, format, bytes, || response(&body, committed))
         }
         Err(error) => {
-            let lost = Box::pin(held_locks::loss(&inner.database, &body, &error)).await;
+            let lost = held_locks::loss(&body, &error);
             Err(lost.unwrap_or_else(|| rejection(&body, has_id, error).counted(in_flight)))
         }
     };

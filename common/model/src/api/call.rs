@@ -32,6 +32,8 @@ pub enum Call {
     Abort(Id),
     /// Opens a snapshot of a prefix for some seconds.
     OpenSnapshot(String, u64),
+    /// Lets a snapshot last some more seconds.
+    RenewSnapshot(Snapshot, u64),
     /// Ends a snapshot.
     EndSnapshot(Snapshot),
     /// Opens a session for some seconds, maybe in the partition of a prefix.
@@ -58,6 +60,24 @@ impl Call {
     /// The id under which the call may be repeated.
     pub fn id(&self) -> Option<&Id> {
         self.transaction()?.id.as_ref()
+    }
+
+    /// The prefix and the seconds of the snapshot that a read opens if further pages follow. All pages of two keys ask
+    /// for one.
+    pub fn hold(&self) -> Option<(&str, u64)> {
+        let Self::Read(
+            Query::Page(page)
+            | Query::List {
+                page,
+                consistent: None | Some(true),
+                ..
+            },
+            None,
+        ) = self
+        else {
+            return None;
+        };
+        (page.limit == Some(2)).then_some((&page.range.prefix, 3))
     }
 
     /// The keys that the call may change.
@@ -87,8 +107,8 @@ pub enum Query {
     List {
         /// The keys.
         page: Page,
-        /// Whether the listing is of one moment.
-        is_consistent: bool,
+        /// The parameter `consistent`. Only `false` allows a result that is not of one moment.
+        consistent: Option<bool>,
         /// Whether the keys of a session show its time to live.
         has_session_ttls: bool,
         /// The texts that end a folder.
@@ -98,8 +118,8 @@ pub enum Query {
     Count {
         /// The keys.
         range: Range,
-        /// Whether the count is of one moment.
-        is_consistent: bool,
+        /// As in a listing.
+        consistent: Option<bool>,
     },
     /// `DELETE /keys` with `dry_run`.
     DryRun(Range),

@@ -155,7 +155,9 @@ fn success(call: &Call, response: &Response<Bytes>, json: &Json) -> Option<Reply
             let claims = json["claims"].as_array()?.iter().map(claim);
             Reply::Claims(claims.collect::<Option<_>>()?)
         }
-        Call::EndSnapshot(_) | Call::CloseSession(_) | Call::Probe(_) => Reply::Done,
+        Call::RenewSnapshot(..) | Call::EndSnapshot(_) | Call::CloseSession(_) | Call::Probe(_) => {
+            Reply::Done
+        }
     })
 }
 
@@ -183,6 +185,11 @@ fn read(query: &Query, response: &Response<Bytes>, json: &Json) -> Option<Reply>
         })
     };
     let rows = match query {
+        Query::List { consistent, .. } | Query::Count { consistent, .. }
+            if json["consistent"].as_bool() != consistent.filter(|it| *it) =>
+        {
+            return None;
+        }
         Query::Get(key, _) => of_key(key, Some(response.body().clone()), None)?,
         Query::Head(key, _) => of_key(
             key,
@@ -204,17 +211,11 @@ fn read(query: &Query, response: &Response<Bytes>, json: &Json) -> Option<Reply>
                 .map(text)
                 .collect::<Option<_>>()?,
             covered: None,
-            is_consistent: json["consistent"] == true,
+            snapshot: text(&json["snapshot"]),
         },
-        Query::Count { .. } => {
-            return Some(Reply::Count(
-                number(&json["count"])?,
-                json["consistent"] == true,
-            ));
-        }
+        Query::Count { .. } => return number(&json["count"]).map(Reply::Count),
         Query::DryRun(_) => {
-            return (json["deleted"] == 0)
-                .then_some(Reply::Count(number(&json["remaining"])?, false));
+            return (json["deleted"] == 0).then_some(Reply::Count(number(&json["remaining"])?));
         }
         Query::Backup => return Some(Reply::Done),
     };
@@ -280,7 +281,7 @@ fn page(json: &Json) -> Option<Rows> {
         next: text(&json["next"]),
         folders: Vec::new(),
         covered: Some((range, text(&bounds["version"]))),
-        is_consistent: true,
+        snapshot: text(&json["snapshot"]),
         age: None,
     })
 }

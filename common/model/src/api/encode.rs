@@ -83,6 +83,14 @@ impl Message {
             .flag("reverse", page.is_reverse)
     }
 
+    fn lock(self, transaction: &Transaction) -> Self {
+        let lock = transaction.lock();
+        self.header(
+            "trandb-lock",
+            lock.map(|(key, version)| format!("{}={version}", escape(key))),
+        )
+    }
+
     fn body(self, body: impl Into<Bytes>) -> Self {
         Self {
             body: body.into(),
@@ -110,6 +118,7 @@ fn encode(call: &Call) -> Message {
             let snapshot = snapshot.as_ref();
             encode_query(query, snapshot)
                 .parameter("snapshot", snapshot.map(|snapshot| &snapshot.id))
+                .parameter("hold", call.hold().map(|(_, seconds)| seconds))
         }
         Call::StaleRead(query, age_max) => encode_query(query, None)
             .flag("stale", true)
@@ -121,6 +130,10 @@ fn encode(call: &Call) -> Message {
         Call::Abort(id) => Message::new(format!("POST /transactions/{id}/abort")),
         Call::OpenSnapshot(prefix, ttl) => {
             Message::new("POST /snapshots").json(&json!({"prefix": prefix, "ttl": ttl}))
+        }
+        Call::RenewSnapshot(snapshot, ttl) => {
+            Message::new(format!("POST /snapshots/{}/renew", snapshot.id))
+                .json(&json!({"ttl": ttl}))
         }
         Call::EndSnapshot(snapshot) => Message::new(format!("DELETE /snapshots/{}", snapshot.id)),
         Call::OpenSession(ttl, Some(partition)) => {
@@ -163,7 +176,7 @@ fn encode_query(query: &Query, snapshot: Option<&Snapshot>) -> Message {
         Query::Page(page) => Message::new("GET /values").page(page, snapshot),
         Query::List {
             page,
-            is_consistent,
+            consistent,
             has_session_ttls,
             delimiters,
         } => delimiters
@@ -172,14 +185,11 @@ fn encode_query(query: &Query, snapshot: Option<&Snapshot>) -> Message {
                 message.parameter("delimiter", Some(text))
             })
             .page(page, snapshot)
-            .flag("consistent", *is_consistent)
+            .parameter("consistent", *consistent)
             .flag("session_ttl", *has_session_ttls),
-        Query::Count {
-            range,
-            is_consistent,
-        } => Message::new("GET /count")
+        Query::Count { range, consistent } => Message::new("GET /count")
             .range(range, snapshot)
-            .flag("consistent", *is_consistent),
+            .parameter("consistent", *consistent),
         Query::DryRun(range) => Message::new("DELETE /keys")
             .range(range, None)
             .flag("dry_run", true),
@@ -205,6 +215,7 @@ fn encode_write(transaction: &Transaction) -> Message {
     };
     let message = match transaction.checks.first() {
         None => message,
+        Some(_) if transaction.lock().is_some() => message.lock(transaction),
         // No key ever has the first version of this list.
         Some(Check::Version(_, Some(version)))
             if transaction.id.is_none()
@@ -235,9 +246,10 @@ fn encode_transaction(transaction: &Transaction) -> Message {
         .acknowledged
         .iter()
         .map(|(id, key)| json!({"id": id, "key": key}));
+    let checks = &transaction.checks[..transaction.checks.len() - transaction.lock().iter().len()];
     let body = object([
         ("id", json!(id.filter(|id| !is_in_header(id)))),
-        ("checks", transaction.checks.iter().map(check_row).collect()),
+        ("checks", checks.iter().map(check_row).collect()),
         ("reads", transaction.reads.iter().map(read_row).collect()),
         ("writes", transaction.writes.iter().map(write_row).collect()),
         ("acknowledged", acknowledged.collect()),
@@ -250,6 +262,7 @@ fn encode_transaction(transaction: &Transaction) -> Message {
     ]);
     Message::new("POST /transactions")
         .header("idempotency-key", id.filter(is_in_header))
+        .lock(transaction)
         .json(&body)
 }
 

@@ -27,8 +27,10 @@ pub struct Snapshot {
     pub id: Id,
     /// The prefix of its keys.
     pub prefix: String,
-    /// The position of a watch at its moment.
+    /// The position of a watch at its moment. It is empty if a page has opened the snapshot.
     pub cursor: String,
+    /// The token that has opened it.
+    pub owner: Option<&'static Token>,
 }
 
 /// A session that was opened.

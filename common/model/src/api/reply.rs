@@ -21,8 +21,8 @@ pub enum Reply {
     Rows(Rows),
     /// `304`, with the version of the key.
     NotModified(Version),
-    /// A number of keys, and whether it is of one moment.
-    Count(usize, bool),
+    /// A number of keys.
+    Count(usize),
     /// A write or a transaction has happened.
     Committed(Committed),
     /// The numbers of deleted and of remaining keys, and the last deleted key if some remain.
@@ -51,6 +51,15 @@ impl Reply {
         match self {
             Self::Failed(problem) => problem.status == 504,
             other => *other == Self::Lost,
+        }
+    }
+
+    /// The id of the snapshot that the call has opened.
+    pub fn snapshot(&self) -> Option<&Id> {
+        match self {
+            Self::Snapshot(id, _) => Some(id),
+            Self::Rows(rows) => rows.snapshot.as_ref(),
+            _ => None,
         }
     }
 
@@ -127,8 +136,8 @@ pub struct Rows {
     pub next: Option<Key>,
     /// The range that a page says it covers, and its version.
     pub covered: Option<(Range, Option<Version>)>,
-    /// Whether a listing says that it is of one moment.
-    pub is_consistent: bool,
+    /// The snapshot for the further pages.
+    pub snapshot: Option<Id>,
     /// The age that a stale read reports, if it knows one.
     pub age: Option<Duration>,
 }

@@ -243,6 +243,18 @@ impl Transaction {
         self.writes.is_empty() && matches!(self.claim, None | Some((_, ClaimAction::Use)))
     }
 
+    /// The last check, if it is sent as a lock in the header `Trandb-Lock`. A third of the versions are.
+    pub fn lock(&self) -> Option<(&Key, &Version)> {
+        match self.checks.last()? {
+            Check::Version(key, Some(version))
+                if !self.writes.is_empty() && version.ends_with(['1', '4', '8', 'b', 'e']) =>
+            {
+                Some((key, version))
+            }
+            _ => None,
+        }
+    }
+
     /// The sessions that must be alive.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
         let checked = self.checks.iter().filter_map(|check| match check {

@@ -36,7 +36,12 @@ const KINDS: [(usize, Option<Feature>, Draw); 23] = [
     }),
     (7, Some(Feature::Snapshots), Generator::read_of_snapshot),
     (1, Some(Feature::Snapshots), |it| {
-        it.snapshot().map(Call::EndSnapshot)
+        let snapshot = it.snapshot()?;
+        Some(if it.calls.is_multiple_of(3) {
+            Call::RenewSnapshot(snapshot, 3)
+        } else {
+            Call::EndSnapshot(snapshot)
+        })
     }),
     (2, Some(Feature::Sessions), |it| {
         let partition = (!it.program.partitions.is_empty()).then(|| it.prefix());
@@ -94,7 +99,9 @@ const AGES_MS: [Option<u64>; 4] = [None, Some(100), None, Some(2_000)];
 fn may_be_stale(query: &Query) -> bool {
     match query {
         Query::Get(..) | Query::Head(..) | Query::Values(_) | Query::Page(_) => true,
-        Query::List { is_consistent, .. } | Query::Count { is_consistent, .. } => !is_consistent,
+        Query::List { consistent, .. } | Query::Count { consistent, .. } => {
+            *consistent != Some(true)
+        }
         Query::DryRun(_) | Query::Backup => false,
     }
 }
@@ -167,7 +174,7 @@ impl Generator {
         // A full watch cannot begin before the shards have recorded its changes.
         if let Some(snapshot) = self
             .snapshot()
-            .filter(|_| !is_full && !self.choices.one_in(3))
+            .filter(|snapshot| !is_full && !self.choices.one_in(3) && !snapshot.cursor.is_empty())
         {
             let keys = Range::prefix(self.prefix_within(&snapshot).as_str());
             return WatchRequest {
@@ -204,13 +211,13 @@ impl Generator {
             3 => Query::Page(self.page()),
             4 => Query::List {
                 page: self.page(),
-                is_consistent: false,
+                consistent: None,
                 has_session_ttls: false,
                 delimiters: &[],
             },
             _ => Query::Count {
                 range: self.page().range,
-                is_consistent: false,
+                consistent: None,
             },
         }
     }
@@ -277,16 +284,17 @@ impl Generator {
         let prefix = Some(self.prefix())
             .filter(|drawn| drawn.starts_with(&prefix))
             .unwrap_or(&prefix);
-        let is_consistent = snapshot.is_none() && self.uses(Feature::Snapshots, 2);
+        let is_asked = snapshot.is_none() && self.uses(Feature::Snapshots, 2);
+        let consistent = (is_asked || self.calls.is_multiple_of(4)).then_some(is_asked);
         if self.choices.one_in(3) {
             return Query::Count {
                 range: self.range_within(prefix),
-                is_consistent,
+                consistent,
             };
         }
         Query::List {
             page: self.page_within(prefix),
-            is_consistent,
+            consistent,
             has_session_ttls: self.uses(Feature::Sessions, 3),
             delimiters: DELIMITERS[self.calls % DELIMITERS.len()],
         }

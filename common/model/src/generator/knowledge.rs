@@ -72,7 +72,17 @@ impl Knowledge {
             sent.is_named_again |= reply.is_undecided();
         }
         match (&request.call, reply) {
-            (_, Reply::Rows(found)) => self.note_rows(found),
+            (call, Reply::Rows(found)) => {
+                self.note_rows(found);
+                let held = found.snapshot.clone().zip(call.hold());
+                self.snapshots
+                    .extend(held.map(|(id, (prefix, _))| Snapshot {
+                        id,
+                        prefix: prefix.to_owned(),
+                        cursor: String::new(),
+                        owner: request.token,
+                    }));
+            }
             (_, Reply::Claims(claims)) => self.claims.clone_from(claims),
             (call, Reply::Committed(committed)) => {
                 if let Some((claim, action)) = call.transaction().and_then(|it| it.claim.clone()) {
@@ -95,6 +105,7 @@ impl Knowledge {
                     id: id.clone(),
                     prefix: prefix.clone(),
                     cursor: cursor.clone(),
+                    owner: request.token,
                 });
             }
             _ => {}

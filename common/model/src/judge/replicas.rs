@@ -61,7 +61,7 @@ impl Replicas {
                 && (shown.ttl == stored.ttl || !shows_own_ttl)
         };
         match reply {
-            Reply::Count(count, _) => *count == stored.len(),
+            Reply::Count(count) => *count == stored.len(),
             Reply::Failed(problem) => problem.status == 404 && stored.is_empty(),
             Reply::Rows(found) => {
                 found.rows.len() == stored.len()

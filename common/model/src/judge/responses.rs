@@ -36,7 +36,7 @@ pub(super) fn check(record: &Record, history: &History) -> Result<(), &'static s
         // The server finds the prefix of a snapshot before it checks the rights.
         Reply::Failed(problem)
             if problem.status == 410
-                && matches!(call, Call::Read(_, Some(_)))
+                && matches!(call, Call::Read(_, Some(_)) | Call::RenewSnapshot(..))
                 && refusal != Some(401) =>
         {
             Ok(())
@@ -175,6 +175,16 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
             &["forbidden"]
         }
         Call::Commit(_) if problem.reason == CLAIM_ENDED => &["forbidden"],
+        Call::Write(transaction) | Call::Commit(transaction)
+            if transaction.lock().is_some()
+                && problem
+                    .failed
+                    .iter()
+                    .any(|(index, _)| index + 1 == transaction.checks.len())
+                && !problem.names_earlier_request =>
+        {
+            &["lock_lost"]
+        }
         Call::Write(_) if problem.code == "conflict" => {
             return matches!(
                 &*problem.reason,
@@ -205,9 +215,13 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
 }
 
 fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'static str> {
-    let environment = &history.environment;
-    let may_be_inconsistent =
-        environment.has_faults || environment.has_small_budgets || environment.has_few_snapshots;
+    if let Reply::Rows(rows) = reply {
+        let is_held = call.hold().is_some() && rows.next.is_some();
+        ensure(
+            rows.snapshot.is_some() == is_held,
+            "a page has a needless snapshot, or lacks one",
+        )?;
+    }
     match (call, reply) {
         (Call::Read(Query::Get(_, condition) | Query::Head(_, condition), _), reply) => {
             let fits = match (condition, reply) {
@@ -228,34 +242,17 @@ fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'
         (
             Call::Read(
                 Query::List {
-                    page,
-                    is_consistent,
-                    delimiters,
-                    ..
+                    page, delimiters, ..
                 },
                 _,
             ),
             Reply::Rows(rows),
         ) => {
-            ensure(
-                rows.is_consistent || !is_consistent || may_be_inconsistent,
-                "a listing is not of one moment",
-            )?;
             if delimiters.is_empty() && rows.folders.is_empty() {
                 return check_page(page, LIST_LIMIT, rows, history);
             }
             Folders { page, delimiters }.check(rows, LIST_LIMIT)
         }
-        (
-            Call::Read(
-                Query::Count {
-                    is_consistent: true,
-                    ..
-                },
-                _,
-            ),
-            Reply::Count(_, false),
-        ) => ensure(may_be_inconsistent, "a count is not of one moment"),
         (Call::Write(transaction) | Call::Commit(transaction), Reply::Committed(committed)) => {
             ensure(
                 may_omit_results(call, history) || !committed.are_results_omitted,

@@ -11,10 +11,12 @@ const LATENESS: Duration = Duration::from_secs(1);
 /// Checks the reads of all snapshots against their openings and ends.
 pub(super) fn check_lifetimes(history: &History) -> Result<(), String> {
     for opening in &history.records {
-        if let (Call::OpenSnapshot(_, ttl), Reply::Snapshot(id, _)) =
-            (&opening.request.call, &opening.reply)
-        {
-            check_lifetime(opening, id, Duration::from_secs(*ttl), history)?;
+        let ttl = match &opening.request.call {
+            Call::OpenSnapshot(_, ttl) => Some(*ttl),
+            call => call.hold().map(|(_, ttl)| ttl),
+        };
+        if let Some((id, ttl)) = opening.reply.snapshot().zip(ttl) {
+            check_lifetime(opening, id, Duration::from_secs(ttl), history)?;
         }
     }
     Ok(())
@@ -39,8 +41,26 @@ fn check_lifetime(
         .iter()
         .filter(is_end)
         .partition(|end| refusal(end).is_none());
+    let terms = history
+        .records
+        .iter()
+        .filter_map(|record| match &record.request.call {
+            Call::RenewSnapshot(snapshot, ttl) if snapshot.id == *id => {
+                Some((record, Duration::from_secs(*ttl)))
+            }
+            _ => None,
+        });
+    let terms: Vec<_> = [(opening, ttl)].into_iter().chain(terms).collect();
     let may_have_expired = |record: &Record| {
-        opening.invoked.time + ttl <= record.completed.time + environment.tolerance.early
+        let outlasts = |(start, ttl): &(&Record, Duration), record: &Record| {
+            record.completed.time + environment.tolerance.early < start.invoked.time + *ttl
+        };
+        // A renewal counts if the snapshot was certainly open at it, and no fault can have kept it from a shard.
+        let is_granted = |(renewal, _): &&(&Record, _)| {
+            renewal.reply == Reply::Done && outlasts(&terms[0], renewal) && !environment.has_faults
+        };
+        let mut granted = terms.iter().filter(is_granted).chain(&terms[..1]);
+        !granted.any(|term| outlasts(term, record))
     };
     let may_have_ended = |record: &Record| {
         may_have_expired(record) || ends.iter().any(|end| end.invoked < record.completed)
@@ -50,14 +70,23 @@ fn check_lifetime(
     let is_effective = |end: &&&Record| end.reply == Reply::Done && !may_have_expired(end);
     let lateness = LATENESS + environment.tolerance.late + environment.outage;
     let has_ended = |record: &Record| {
-        opening.completed.time + ttl + lateness < record.invoked.time
+        let has_passed = |(start, ttl): &(&Record, Duration)| {
+            !start.reply.is_undecided()
+                && start.completed.time + *ttl + lateness < record.invoked.time
+        };
+        terms.iter().all(has_passed)
             || ends
                 .iter()
                 .filter(is_effective)
                 .any(|end| end.completed < record.invoked)
     };
     let may_be_lost = environment.has_small_budgets || environment.has_restarts;
-    for record in reads(id, history).chain(forbidden_ends) {
+    let renewals = terms[1..].iter().map(|(renewal, _)| *renewal);
+    let refused_renewals = renewals.filter(|renewal| renewal.reply != Reply::Done);
+    for record in reads(id, history)
+        .chain(forbidden_ends)
+        .chain(refused_renewals)
+    {
         let anomaly = match &record.reply {
             Reply::Failed(problem) if problem.status == 410 => {
                 let is_legal = match problem.reason.as_str() {

@@ -59,7 +59,7 @@ fn check(record: &Record, query: &Query, history: &History) -> Result<(), &'stat
         {
             Err("a stale read has a value that was not committed")
         }
-        Reply::Count(count, _)
+        Reply::Count(count)
             if *count
                 > history
                     .keys()

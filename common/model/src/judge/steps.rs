@@ -1,7 +1,7 @@
 //! Splits the calls of a history into steps, each of which happens at one moment within its call.
 //!
-//! Most calls are one step. A call with a weaker promise is several: a listing reads each key at a moment of its own.
-//! The reads and watches of a snapshot become part of the step that opens it.
+//! Most calls are one step. A call with a weaker promise is several: a listing with `consistent=false` reads each key at
+//! a moment of its own. The reads and watches of a snapshot become part of the step that opens it.
 
 use std::{collections::BTreeSet, fmt::Display};
 
@@ -217,8 +217,8 @@ impl<'a> Splitter<'a> {
                 let fact = Fact::IsLoading(gated_reads(call));
                 self.add(record, Action::Observe(vec![fact]));
             }
+            (_, reply) if let Some(id) = reply.snapshot() => self.add_snapshot(record, id)?,
             (Call::Read(query, None), _) => self.add_read(record, query),
-            (Call::OpenSnapshot(..), Reply::Snapshot(id, _)) => self.add_snapshot(record, id)?,
             (Call::Write(transaction) | Call::Commit(transaction), reply)
                 if reply.code() == Some("memory_full") =>
             {
@@ -266,21 +266,27 @@ impl<'a> Splitter<'a> {
 
     fn add_read(&mut self, record: &'a Record, query: &'a Query) {
         let mut facts = facts_of(record, query, false);
-        match (facts.last(), &record.reply) {
+        match (facts.last(), query) {
             (
                 Some(Fact::Shows(view)),
-                Reply::Rows(Rows {
-                    is_consistent: false,
+                Query::List {
+                    consistent: Some(false),
                     ..
-                }),
-            ) if matches!(query, Query::List { .. }) => {
+                },
+            ) => {
                 let of_keys = self.key_by_key(view);
                 facts.pop();
                 for fact in facts.into_iter().chain(of_keys) {
                     self.add(record, Action::Observe(vec![fact]));
                 }
             }
-            (Some(Fact::HasCount(ranges, count)), Reply::Count(_, false)) => {
+            (
+                Some(Fact::HasCount(ranges, count)),
+                Query::Count {
+                    consistent: Some(false),
+                    ..
+                },
+            ) => {
                 let fact = Fact::HasAbout(ranges.clone(), *count, self.restless(record, ranges));
                 self.add(record, Action::Observe(vec![fact]));
             }
@@ -335,7 +341,10 @@ impl<'a> Splitter<'a> {
     }
 
     fn add_snapshot(&mut self, opening: &'a Record, id: &Id) -> Result<(), String> {
-        let mut facts = Vec::new();
+        let mut facts = match &opening.request.call {
+            Call::Read(query, _) => facts_of(opening, query, true),
+            _ => Vec::new(),
+        };
         for read in snapshots::reads(id, self.history).filter(|read| refusal(read).is_none()) {
             if let Call::Read(query, _) = &read.request.call {
                 facts.extend(
@@ -383,7 +392,12 @@ impl<'a> Splitter<'a> {
                 let deletion = Deletion {
                     range: covered,
                     limit: *deleted,
-                    restless: Some(restless),
+                    // The last step leaves no key.
+                    restless: Some(if *remaining > 0 {
+                        restless
+                    } else {
+                        BTreeSet::new()
+                    }),
                 };
                 self.add(record, Action::DeleteListed(deletion));
             }
@@ -529,25 +543,27 @@ fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Op
         (Query::Values(_), Reply::Rows(found)) => {
             Fact::Shows(view(query.keys(), found, TtlShown::Never))
         }
-        (Query::Backup, Reply::Rows(found)) => Fact::Shows(View {
-            hides_due_keys: true,
-            ..view(query.keys(), found, TtlShown::OfCopy)
-        }),
+        (Query::Backup, Reply::Rows(found)) => {
+            Fact::Shows(view(query.keys(), found, TtlShown::OfCopy))
+        }
         (Query::Page(page), Reply::Rows(found)) => {
+            // The page may have been longer before its snapshot was opened.
+            let may_be_held = record.request.call.hold().is_some() && !is_of_snapshot;
+            let ttl = if may_be_held { TtlShown::Either } else { ttl };
             Fact::Shows(view_of(&Read::Page(page.clone()), found, ttl))
         }
         (
             Query::List {
                 page,
                 has_session_ttls,
-                is_consistent,
+                consistent,
                 ..
             },
             Reply::Rows(found),
         ) => {
             let ttl = if *has_session_ttls {
                 TtlShown::OfCopy
-            } else if *is_consistent && !is_of_snapshot {
+            } else if *consistent != Some(false) && !is_of_snapshot {
                 TtlShown::Either
             } else {
                 ttl
@@ -558,7 +574,7 @@ fn fact_of<'a>(record: &'a Record, query: &'a Query, is_of_snapshot: bool) -> Op
                 ..view(keys, found, ttl)
             })
         }
-        (Query::Count { range, .. } | Query::DryRun(range), Reply::Count(count, _)) => {
+        (Query::Count { range, .. } | Query::DryRun(range), Reply::Count(count)) => {
             Fact::HasCount(readable(range.clone()), *count)
         }
         _ => return None,

@@ -335,14 +335,14 @@ fn expired_key_fails_no_condition() {
 
 #[test]
 fn count_leaves_out_a_due_key_before_its_sweep() {
-    for is_consistent in [false, true] {
+    for consistent in [Some(false), None] {
         let count = Query::Count {
             range: Range::prefix("w/"),
-            is_consistent,
+            consistent,
         };
         let history = |keys| {
             let written = new().commit(0, of(expiring_put(1)), "1");
-            let reply = Reply::Count(keys, is_consistent);
+            let reply = Reply::Count(keys);
             written.call(1_100, Call::Read(count.clone(), None), reply)
         };
         assert_tells_apart(history, 0, 1, "a wrong count");
@@ -397,6 +397,7 @@ fn session_ends_in_time_and_stays_ended() {
 #[test]
 fn snapshot_has_one_moment_until_its_end() {
     let snapshot = Snapshot {
+        owner: None,
         id: "s".into(),
         prefix: "w/".into(),
         cursor: String::new(),
@@ -645,18 +646,14 @@ fn key_of_a_session_counts_until_the_session_may_end() {
     };
     let count = Query::Count {
         range: Range::prefix("w/"),
-        is_consistent: false,
+        consistent: Some(false),
     };
     let history = |time| {
         let write = Write::Put(KEY.into(), "1".into(), None, Some(session.clone()));
         new()
             .call(0, Call::OpenSession(1, None), Reply::Session("s".into(), 1))
             .commit(100, of(write), "1")
-            .call(
-                time,
-                Call::Read(count.clone(), None),
-                Reply::Count(0, false),
-            )
+            .call(time, Call::Read(count.clone(), None), Reply::Count(0))
     };
     assert_tells_apart(history, 1_100, 200, "a wrong count");
 }
@@ -718,12 +715,12 @@ fn deletion_counts_only_keys_that_go() {
 fn key_that_a_count_has_missed_stays_gone() {
     let count = Query::Count {
         range: Range::prefix("w/"),
-        is_consistent: true,
+        consistent: None,
     };
     let history = |value| {
         new()
             .commit(0, of(expiring_put(1)), "1")
-            .call(991, Call::Read(count.clone(), None), Reply::Count(0, true))
+            .call(991, Call::Read(count.clone(), None), Reply::Count(0))
             .read(1_002, None, value)
             .removal(1_100, ChangeKind::Expire)
     };

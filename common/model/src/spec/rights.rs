@@ -121,7 +121,9 @@ impl Token {
                 uses_keys
             }
             Call::OpenSnapshot(prefix, _) => self.reads(prefix),
-            Call::EndSnapshot(snapshot) => self.reads(&snapshot.prefix),
+            Call::RenewSnapshot(snapshot, _) | Call::EndSnapshot(snapshot) => {
+                self.reads(&snapshot.prefix) || snapshot.owner == Some(self)
+            }
             Call::RenewSession(session) | Call::CloseSession(session) => {
                 uses_keys && self.owns(session)
             }
