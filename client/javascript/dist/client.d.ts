@@ -31,6 +31,9 @@ export declare class Client extends Writer {
     /**
      * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
      * again, so it must have no other effects. If it throws, nothing is written.
+     *
+     * `work` reads and writes through `tx`. A read or a write through this client fails the transaction with an
+     * `InvalidArgumentError`. Browsers detect that only before the first `await` of `work`.
      */
     transaction<T>(work: (tx: Transaction) => T | Promise<T>, options?: TransactionOptions, ...rest: never[]): Promise<T>;
     /** Begins a transaction that the caller commits or rolls back, and that is not run again. */
@@ -56,13 +59,17 @@ export declare class Client extends Writer {
     /**
      * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
      * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
+     *
+     * The lock guards the writes of the function that awaits this call, and of all that this function then calls or
+     * starts, until `release`. A caller to which the function returns the lock is not guarded.
      */
     lock(key: string, options?: LockOptions, ...rest: never[]): Promise<Lock>;
     /** Like `lock`, but returns `null` if the lock is held. */
     tryLock(key: string, options?: LockOptions, ...rest: never[]): Promise<Lock | null>;
     /**
-     * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
-     * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
+     * Runs `work` under the lock `key`, and returns its result. The lock guards the writes of `work`. If the lock was
+     * lost meanwhile, or may have been, the call throws a `LeaseEndedError` once `work` has ended. A lock whose release
+     * fails expires by itself.
      */
     withLock<T>(key: string, work: (lock: Lock) => T | Promise<T>, options?: Omit<LockOptions, "session">, ...rest: never[]): Promise<T>;
     /** Returns the election that has the key `key`. It sends nothing. */

@@ -5,11 +5,14 @@ import { Committer } from "./committer.js";
 import { reportDraftsOf } from "./dropped_transactions.js";
 import { Election } from "./election.js";
 import { readEnvironment } from "./environment.js";
+import { Guard } from "./guard.js";
 import { HedgeBudget } from "./hedge_budget.js";
+import { holdSnapshot } from "./held_snapshot.js";
 import { InvalidArgumentError } from "./errors.js";
 import { checkPeriod, namedPrefix } from "./job_layout.js";
 import { JobQueue } from "./job_queue.js";
 import { Lock } from "./lock.js";
+import { checkZeroBounds } from "./operations.js";
 import { runPeriods } from "./periodic.js";
 import { RateLimit } from "./rate_limit.js";
 import { readJson } from "./response.js";
@@ -20,6 +23,7 @@ import { toSettings } from "./settings.js";
 import { openSnapshot, Snapshot } from "./snapshot.js";
 import { StaleReader } from "./stale.js";
 import { Transaction } from "./transaction.js";
+import { checkOutsideFunction, runFunction } from "./transaction_functions.js";
 import { createTransport } from "./transport_choice.js";
 import { Watch } from "./watch.js";
 import { Worker } from "./worker.js";
@@ -34,6 +38,7 @@ _computedKey = Symbol.asyncDispose;
 export class Client extends Writer {
   #context;
   #committer;
+  /** The client of the transactions. Its writes carry guards, and it may be used in a transaction's function. */ #guarded;
   /** Stale reads must not queue behind calls that wait for a majority, or leave a node that lacks a majority. */ #staleSender;
   #closing = new AbortController();
   #closed;
@@ -53,14 +58,25 @@ export class Client extends Writer {
     ];
     const sender = new Sender(new Router(settings, transport, hedges));
     const committer = new Committer(sender);
-    super(sender, committer);
+    const reads = {
+      send: (call)=>(checkOutsideFunction(sender, "reads"), sender.send(call)),
+      hold: (id)=>holdSnapshot(this.#context, id)
+    };
+    super(reads, committer, (operations)=>{
+      checkOutsideFunction(sender, operations.writes?.length ? "writes" : "reads");
+      checkZeroBounds(operations);
+      return Guard.of(sender);
+    });
+    const internal = new Writer(sender, committer);
+    this.#guarded = new Writer(sender, committer, ()=>Guard.of(sender));
     this.#context = {
       client: this,
+      internal,
       sender,
       closing: this.#closing.signal,
       cleanups: new Set(),
       pauseEnds: new Map(),
-      transaction: (work)=>this.transaction(work),
+      transaction: (work)=>this.#run(internal, work, {}),
       workers: new Set()
     };
     this.#committer = committer;
@@ -69,14 +85,18 @@ export class Client extends Writer {
   /**
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
    * again, so it must have no other effects. If it throws, nothing is written.
+   *
+   * `work` reads and writes through `tx`. A read or a write through this client fails the transaction with an
+   * `InvalidArgumentError`. Browsers detect that only before the first `await` of `work`.
    */
   async transaction(work, options = {}, ...rest) {
     checkNoMore(rest);
-    const run = (tx)=>this.#committer.functions.runTransactionFunction(work, tx);
-    return await Transaction.run(this, run, options, this.#context.sender.settings.timeoutMs);
+    checkOutsideFunction(this.#context.sender, "begins a transaction");
+    return await this.#run(this.#guarded, work, options);
   }
   /** Begins a transaction that the caller commits or rolls back, and that is not run again. */ begin(options = {}, ...rest) {
-    return new Transaction(this, signalOf(options, rest));
+    checkOutsideFunction(this.#context.sender, "begins a transaction");
+    return new Transaction(this.#guarded, signalOf(options, rest));
   }
   /** Watches the keys that start with `prefix`. It returns once the watch has begun. */ async watch(prefix = "", options = {}, ...rest) {
     checkNoMore(rest);
@@ -130,26 +150,29 @@ export class Client extends Writer {
   /**
    * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
    * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
+   *
+   * The lock guards the writes of the function that awaits this call, and of all that this function then calls or
+   * starts, until `release`. A caller to which the function returns the lock is not guarded.
    */
-  async lock(key, options = {}, ...rest) {
-    checkNoMore(rest);
-    return await Lock.acquire(this.#context, key, options);
+  lock(key, options = {}, ...rest) {
+    return Lock.guardAwaiter(()=>(checkNoMore(rest), Lock.acquire(this.#context, key, options)));
   }
-  /** Like `lock`, but returns `null` if the lock is held. */ async tryLock(key, options = {}, ...rest) {
-    checkNoMore(rest);
-    return await Lock.tryAcquire(this.#context, key, options);
+  /** Like `lock`, but returns `null` if the lock is held. */ tryLock(key, options = {}, ...rest) {
+    return Lock.guardAwaiter(()=>(checkNoMore(rest), Lock.tryAcquire(this.#context, key, options)));
   }
   /**
-   * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
-   * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
+   * Runs `work` under the lock `key`, and returns its result. The lock guards the writes of `work`. If the lock was
+   * lost meanwhile, or may have been, the call throws a `LeaseEndedError` once `work` has ended. A lock whose release
+   * fails expires by itself.
    */
   async withLock(key, work, options = {}, ...rest) {
     checkFields(options, [
       "ttl",
       "value",
+      "guard",
       "signal"
     ], rest);
-    return await Lock.hold(await this.lock(key, options), work);
+    return await Lock.hold(()=>Lock.acquire(this.#context, key, options), work);
   }
   /** Returns the election that has the key `key`. It sends nothing. */ election(key, ...rest) {
     checkNoMore(rest);
@@ -196,6 +219,10 @@ export class Client extends Writer {
   [_computedKey]() {
     return this.close();
   }
+  #run(client, work, options) {
+    const { sender } = this.#context;
+    return Transaction.run(client, (tx)=>runFunction(sender, ()=>work(tx)), options, sender.settings.timeoutMs);
+  }
   async #close() {
     const { sender, cleanups, workers } = this.#context;
     if (workers.size > 0) await Promise.allSettled([
@@ -204,13 +231,13 @@ export class Client extends Writer {
     this.#closing.abort(closedError());
     await Promise.allSettled([
       ...cleanups
-    ].map((cleanup)=>cleanup()));
+    ].map(Guard.outside));
     await Promise.all([
       sender.drain(),
       this.#staleSender.drain()
     ]);
     await this.#committer.close();
     sender.router.transport.close();
-    reportDraftsOf(this);
+    reportDraftsOf(this.#guarded);
   }
 }

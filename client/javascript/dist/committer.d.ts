@@ -1,10 +1,10 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type CallOptions } from "./arguments.js";
 import { UnknownOutcomeError } from "./errors.js";
+import { Guard } from "./guard.js";
 import { type KeyWrite } from "./key_route.js";
 import { type Committed, type Operations } from "./operations.js";
 import type { Sender } from "./sender.js";
-import { TransactionFunctions } from "./transaction_functions.js";
 /** The options of every write. */
 export interface WriteOptions extends CallOptions {
     /**
@@ -14,17 +14,16 @@ export interface WriteOptions extends CallOptions {
      */
     readonly id?: string;
 }
-/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */
-export declare function asInternal<T extends WriteOptions>(options: T): T;
+/** Sees each valid commit before it is sent, and may refuse it. Returns the guards that its writes carry. */
+export type Inspection = (operations: Operations) => readonly Guard[];
 /** The outcome of a write, as the server reports it. */
 export type Outcome = "committed" | "not_committed" | "in_progress";
 /** The writes of a client. */
 export declare class Committer {
     #private;
-    readonly functions: TransactionFunctions;
     constructor(sender: Sender);
     /** `single` is the only write of `operations`, if the caller has written one key. */
-    commit(operations: Operations, options: WriteOptions, single?: KeyWrite): Promise<Committed>;
+    commit(operations: Operations, options: WriteOptions, inspect: Inspection, single?: KeyWrite): Promise<Committed>;
     /** Returns `null` if the server does not know the write. */
     outcome(id: string, signal: AbortSignal | undefined): Promise<Outcome | null>;
     abort(id: string, signal: AbortSignal | undefined): Promise<Outcome>;

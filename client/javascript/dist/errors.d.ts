@@ -84,7 +84,10 @@ export declare class ResultLostError extends TranDBError {
     readonly id: string;
     constructor(id: string, details?: ErrorDetails);
 }
-/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */
+/**
+ * A session, a lock or a leadership has ended, or may have. It undoes no earlier write of its holder. With the code
+ * `lock_lost`, the server has refused a write in the scope of a lost lock.
+ */
 export declare class LeaseEndedError extends TranDBError {
     readonly name: string;
 }

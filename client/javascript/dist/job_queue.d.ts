@@ -28,7 +28,7 @@ export declare class JobQueue<T = unknown> {
      * effects may happen more than once. A job that fails runs again after a growing pause.
      */
     work(handler: (tx: Transaction, job: T) => unknown, options?: WorkOptions, ...rest: never[]): Worker;
-    /** Counts the jobs that are delayed, due or running. */
+    /** Counts the jobs that are delayed, due or running. The count may miss or repeat a job that moves meanwhile. */
     count(): Promise<number>;
     /** Iterates over the dead letters, oldest first. */
     deadLetters(): AsyncGenerator<DeadLetter, void, undefined>;

@@ -1,6 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The holder's view of a time to live at the server, and its renewal in the background.
 import { isWrongDatabase, LeaseEndedError } from "./errors.js";
+import { Guard } from "./guard.js";
 import { ageMs, backoffMs, childController, sleep, startTimer } from "./time.js";
 /** The holder gives up this fraction of the time to live early, since the server's clock may run faster. */ const CLOCK_MARGIN = 0.02;
 const RETRY_DELAY_MS = 100;
@@ -49,7 +50,9 @@ const ATTEMPT_TIMEOUT_MS_MIN = 500;
   }
   /** Ends the lease for good. `how` completes the sentence of the signal's reason. */ end(how) {
     this.#cancelTimer();
-    if (!this.#controller.signal.aborted) this.#controller.abort(new LeaseEndedError(`${this.#name} ${how}.`));
+    if (this.#controller.signal.aborted) return;
+    // A listener that releases the lock must not take the task that has noticed the loss out of the lock's scope.
+    Guard.outside(()=>this.#controller.abort(new LeaseEndedError(`${this.#name} ${how}.`)));
   }
   /**
    * Calls `renew` after each `delayMs()`, until the lease ends or the returned function is called. Several callers

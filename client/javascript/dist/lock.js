@@ -1,9 +1,9 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 var _computedKey;
 import { checkFields, checkKey, keyPath, signalOf, toBytes, toTtl } from "./arguments.js";
-import { asInternal } from "./committer.js";
 import { fencingToken } from "./entry.js";
 import { ConflictError, InvalidArgumentError, LeaseEndedError, onCode, ResultLostError, TranDBError, UnknownOutcomeError } from "./errors.js";
+import { Guard } from "./guard.js";
 import { Lease } from "./lease.js";
 import { cleanUp } from "./lock_cleanup.js";
 import { beginPause } from "./lock_pauses.js";
@@ -11,6 +11,7 @@ import { pauseInOutage, waitForLock } from "./lock_queue.js";
 import { mayRepeat } from "./outcome_ages.js";
 import { readNothing } from "./response.js";
 import { leaseOf } from "./session.js";
+import { onAwaited } from "./tasks.js";
 import { moment, now, onAbort } from "./time.js";
 import { checkHasFinished, checkHasRun } from "./unfinished_work.js";
 _computedKey = Symbol.asyncDispose;
@@ -18,7 +19,10 @@ _computedKey = Symbol.asyncDispose;
  * A lock: a key that its holder has created. The client renews it until `release`.
  *
  * A process can pause for longer than any time to live, and then work on beside the next holder. So the resource
- * has to refuse the old holder: call `tx.requireLock` in transactions, and send `fencingToken` to other systems.
+ * has to refuse the old holder. TranDB refuses the client's writes in the lock's scope with a `LeaseEndedError`. Send
+ * `fencingToken` to other systems. In a browser, the scope is the whole client.
+ *
+ * A new value of the key has a new version, so it ends the lock, even if the holder writes it.
  */
 export class Lock {
   key;
@@ -27,6 +31,9 @@ export class Lock {
   #ttl;
   #session;
   /** Under a session it has no time of its own, and ends with that session. */ #lease;
+  #guard;
+  /** Whether a task can still enter the scope. */ #isGuarding = false;
+  #onRelease = ()=>{};
   #acquiredAt = now();
   #isReleased = false;
   /** The repeats of a release that has failed. */ #cleaning;
@@ -38,9 +45,17 @@ export class Lock {
     this.#ttl = ttl;
     this.#session = session;
     this.#lease = new Lease(`The lock ${JSON.stringify(key)}`, ttl);
+    const onLoss = ()=>this.#lease.end("has expired, or was deleted or replaced");
+    this.#guard = new Guard({
+      owner: context.sender,
+      key,
+      version,
+      session,
+      onLoss
+    });
   }
   /** Use `client.tryLock`. */ static async tryAcquire(context, key, options, isWaiter = false) {
-    const { client } = context;
+    const client = context.internal;
     const { session, value = "", signal } = checkOptions(key, options);
     if (session && leaseOf(session).dueInMs <= 0) await session.renew({
       signal
@@ -57,12 +72,12 @@ export class Lock {
     } : {
       ttl
     };
-    const put = (id)=>client.put(key, value, asInternal({
+    const put = (id)=>client.put(key, value, {
         ifVersion: null,
         id,
         signal,
         ...lifetime
-      }));
+      });
     let version;
     try {
       version = await (isWaiter ? putThroughOutage(put, sentAt, signal) : put());
@@ -85,6 +100,7 @@ export class Lock {
       throw error;
     }
     const lock = new Lock(context, key, version, ttl, session);
+    lock.#isGuarding = options.guard ?? true;
     if (!session) await lock.#lease.begin(sentAt, ()=>lock.renew());
     context.closing.throwIfAborted();
     lock.#keepAlive();
@@ -105,9 +121,17 @@ export class Lock {
       session?.signal
     ], tryOnce).finally(stopRenewals);
   }
-  /** Use `client.withLock`. */ static async hold(lock, work) {
+  /** Acquires a lock, whose scope begins in each task that awaits the result. */ static guardAwaiter(acquire) {
+    const acquisition = Guard.outside(async ()=>await acquire());
+    const [result, stop] = onAwaited(acquisition, (lock)=>lock && lock.#isGuarding && lock.#guard.enter(false));
+    acquisition.then((lock)=>lock && lock.#isGuarding ? lock.#onRelease = stop : stop(), stop);
+    return result;
+  }
+  /** Use `client.withLock`. */ static async hold(acquire, work) {
+    const lock = await Guard.outside(acquire);
     let result;
     try {
+      if (lock.#isGuarding) lock.#guard.enter(true);
       result = await work(lock);
       // A promise in an object is the usual way to let work outlast a lock.
       if (Array.isArray(result)) await checkHasFinished(result);
@@ -116,6 +140,8 @@ export class Lock {
       // An error of the release would hide what became of `work`.
       await lock.release().catch(()=>{});
       throw error;
+    } finally{
+      lock.#guard.leave(true);
     }
     await lock.#endBlock().catch((error)=>{
       if (error instanceof LeaseEndedError) throw error;
@@ -141,10 +167,16 @@ export class Lock {
   /**
    * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
    * key expires by its `ttl`. Under a session the client repeats the release in the background.
+   *
+   * It first waits for the guarded writes that are under way. After a loss, only the calling function leaves the lock's
+   * scope. The tasks that it has started stay guarded, and so does the function of `withLock`.
    */
   async release(options) {
     const signal = signalOf(options);
     this.#isGivenUp ||= !this.signal.aborted;
+    this.#isGuarding = false;
+    this.#onRelease();
+    this.#guard.leave(false);
     return await this.#delete("was released", signal);
   }
   /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */ [_computedKey]() {
@@ -166,11 +198,11 @@ export class Lock {
     const heldMs = now() - this.#acquiredAt;
     // A waiter of this client may see the release before its response arrives.
     beginPause(this.#context, this.key, heldMs);
-    const deletion = this.#context.client.delete(this.key, asInternal({
-      ifVersion: this.version,
-      signal
-    }));
-    const wasHeld = await deletion.then(()=>true, onCode("conflict", false)).catch((error)=>{
+    const remove = ()=>this.#context.internal.delete(this.key, {
+        ifVersion: this.version,
+        signal
+      }).then(()=>true, onCode("conflict", false));
+    const wasHeld = await this.#guard.release(this.#isGivenUp, remove).catch((error)=>{
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, ()=>this.#delete(how));
       throw error;
     });
@@ -215,7 +247,7 @@ export class Lock {
     else this.#lease.end("has expired, or was deleted or replaced");
   }
   /** Another client may delete the key while its session lives. */ async #checkKey(signal) {
-    const isHeld = (await this.#context.client.get(this.key, {
+    const isHeld = (await this.#context.internal.get(this.key, {
       signal
     }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
@@ -242,6 +274,7 @@ function checkOptions(key, options) {
     "ttl",
     "session",
     "value",
+    "guard",
     "signal"
   ]);
   toBytes(options.value ?? "");

@@ -110,7 +110,7 @@ export interface EncodedOperations {
 }
 export declare function sessionId(session: unknown): string;
 export declare function encodeOperations(operations: Operations): EncodedOperations;
-/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */
-export declare function warnOfZeroBound({ checks, writes }: Operations): void;
+/** Refuses "at least 0" as the only check of a key that the commit subtracts from. It sees the key before that. */
+export declare function checkZeroBounds({ checks, writes }: Operations): void;
 export declare function emptyCommitted(id: string | undefined): Committed;
 export declare function readCommitted(response: HttpResponse, { readCount }: EncodedOperations): Committed;

@@ -15,7 +15,7 @@ export async function runPeriods(context, prefix, period, work, stopping, stoppe
   async function runIfDue(tx) {
     await tx.get(`${prefix}last`);
     // In the transaction, the expiry of this key would cause a conflict.
-    const done = await context.client.get(`${prefix}recent`);
+    const done = await context.internal.get(`${prefix}recent`);
     const start = periodStart();
     if (stopped.aborted || done && (parseInteger(done.value) ?? -1) >= start) return;
     tx.put(`${prefix}last`, String(start));

@@ -57,10 +57,12 @@ export class QueueWorker {
         end: delayed
       };
       try {
-        for await (const entry of this.#context.client.entries(due, {
+        const scan = {
           pageSize: PAGE_SIZE,
+          consistent: false,
           signal: stopping
-        })){
+        };
+        for await (const entry of this.#context.internal.entries(due, scan)){
           if (stopping.aborted || now() > scanEnd) {
             nextDue = 0;
             break;
@@ -103,22 +105,24 @@ export class QueueWorker {
     }
   }
   /** Returns the due time of the first job from the key `start` on. It reads no job's value. */ async #firstDue(start, signal) {
-    for await (const { key } of this.#context.client.keys({
+    const scan = {
+      pageSize: 1,
+      consistent: false,
+      signal
+    };
+    for await (const { key } of this.#context.internal.keys({
       prefix: this.#jobs,
       start
-    }, {
-      pageSize: 1,
-      signal
-    })){
+    }, scan)){
       const name = parseName(key.slice(this.#jobs.length));
       if (name) return name.due;
-      const entry = await this.#context.client.get(key);
+      const entry = await this.#context.internal.get(key);
       if (entry) await this.#bury(entry);
     }
     return Infinity;
   }
   /** Writes unless `entry` has changed, and returns whether it has written. */ #replace({ key, version }, writes) {
-    const commit = this.#context.client.commit({
+    const commit = this.#context.internal.commit({
       checks: [
         {
           key,
@@ -219,7 +223,7 @@ export class QueueWorker {
     try {
       // The first try can conflict with a renewal that was under way.
       for(let tries = 0; tries < 2; tries++){
-        const entry = await this.#context.client.get(key);
+        const entry = await this.#context.internal.get(key);
         if (!entry || parseJob(jobName(job), entry.value)?.attempts !== job.attempts) return;
         if (await this.#replace(entry, writes)) return;
       }

@@ -1,7 +1,8 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-import { checkCount, checkFields, checkKey, checkNoMore, checkPrefix, keyPath, signalOf, toKeys } from "./arguments.js";
+import { checkCount, checkFields, checkHandle, checkKey, checkNoMore, checkPrefix, keyPath, signalOf, toKeys } from "./arguments.js";
 import { Entry, entryOfRow } from "./entry.js";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.js";
+import { explainLostMoment, HOLD_SECONDS } from "./held_snapshot.js";
 import { fromJson } from "./json.js";
 import { compareKeys, pageOfRow, RANGE_KEYS_MAX, toRange } from "./range.js";
 import { Failure, readJson, readVersion } from "./response.js";
@@ -97,21 +98,19 @@ export const PAGE_FIELDS = [
     }
     return all.map((key)=>found.get(key) ?? null);
   }
-  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */ keys(range = "", options = {}, ...rest) {
+  /**
+   * Yields the keys of a range at one moment. A loop over several pages keeps a snapshot open until it ends. If the
+   * server loses that snapshot, the loop throws an `UnavailableError`.
+   */
+  keys(range = "", options = {}, ...rest) {
     checkNoMore(rest);
-    return iterate(options, (page)=>this.keyPage(range, page).then(({ keys, next })=>[
-          keys,
-          next
-        ]));
+    return this.#loop("/keys", range, options, LIST_LIMIT_MAX, (page)=>page.keys);
   }
-  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */ entries(range = "", options = {}, ...rest) {
+  /** Like `keys`, with the values. */ entries(range = "", options = {}, ...rest) {
     checkNoMore(rest);
-    return iterate(options, (page)=>this.page(range, page).then(({ entries, next })=>[
-          entries,
-          next
-        ]));
+    return this.#loop("/values", range, options, RANGE_KEYS_MAX, (page)=>pageOfRow(page).entries);
   }
-  /** Returns one page of keys: 100 by default, and up to 1,000. */ async keyPage(range = "", options = {}, ...rest) {
+  /** Returns one page of keys at one moment: 100 by default, and up to 1,000. */ async keyPage(range = "", options = {}, ...rest) {
     checkFields(options, [
       ...PAGE_FIELDS,
       "consistent"
@@ -147,12 +146,55 @@ export const PAGE_FIELDS = [
     checkFields(options, PAGE_FIELDS, rest);
     return pageOfRow(await this.#readRange("/values", range, options, RANGE_KEYS_MAX));
   }
-  /** Counts the keys of a range. */ async count(range = "", options = {}, ...rest) {
+  /** Counts the keys of a range at one moment. */ async count(range = "", options = {}, ...rest) {
     checkFields(options, [
       "consistent",
       "signal"
     ], rest);
     return (await this.#readRange("/count", range, options, 0)).count;
+  }
+  /** Yields the items of all pages. If there are several, they come from a snapshot that lasts as long as the loop. */ async *#loop(route, range, options, limitMax, itemsOf) {
+    const { consistent, ...iteration } = checkFields(options, [
+      ...PAGE_FIELDS,
+      "pageSize",
+      "consistent"
+    ]);
+    const hold = consistent === false || this.#snapshot ? undefined : this.#sender.hold;
+    let held;
+    const read = async (query)=>{
+      const page = await this.#readRange(route, range, query, limitMax);
+      if (query.hold && page.next !== null) held = hold(checkHandle(page.snapshot, "loop's snapshot"));
+      return [
+        itemsOf(page),
+        page.next
+      ];
+    };
+    try {
+      yield* iterate(iteration, async (page)=>{
+        if (!hold) return await read({
+          ...page,
+          consistent
+        });
+        if (held) return await read({
+          ...page,
+          snapshot: held.id
+        }).catch(explainLostMoment);
+        if (page.limit === options.limit) {
+          // The whole loop fits one page, unless the server ends that page early.
+          const [items, next] = await read(page);
+          if (next === null || items.length === page.limit) return [
+            items,
+            next
+          ];
+        }
+        return await read({
+          ...page,
+          hold: HOLD_SECONDS
+        });
+      });
+    } finally{
+      await held?.close();
+    }
   }
   #readKey(method, key, signal, read) {
     const path = keyPath(key) + (this.#snapshot ? `?snapshot=${this.#snapshot}` : "");
@@ -169,17 +211,22 @@ export const PAGE_FIELDS = [
     return this.#sender.send(call).catch(onCode("key_not_found", null));
   }
   async #readRange(route, range, options, limitMax, delimiters = []) {
-    const { after, reverse, limit, consistent, signal } = options;
+    const { after, reverse, limit, consistent, hold, snapshot = this.#snapshot, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
     const bounds = toRange(range);
+    const moment = snapshot ? {
+      snapshot
+    } : {
+      hold,
+      consistent: route === "/values" ? undefined : consistent?.toString()
+    };
     const path = route + toQuery({
       ...bounds,
       after,
       reverse,
       limit,
-      consistent,
-      snapshot: this.#snapshot
+      ...moment
     }) + delimiters.map((text)=>`&delimiter=${encodeURIComponent(text)}`).join("");
     const read = (response)=>{
       const body = readJson(response);

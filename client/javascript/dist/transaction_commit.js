@@ -1,7 +1,7 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 import { checkId } from "./arguments.js";
-import { asInternal, earlierCallError } from "./committer.js";
+import { earlierCallError } from "./committer.js";
 import { ConflictError, TranDBError, UnmetConditionError } from "./errors.js";
 import { emptyCommitted } from "./operations.js";
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ export async function commitState(client, state, options) {
@@ -20,7 +20,7 @@ import { emptyCommitted } from "./operations.js";
     const committed = await client.commit({
       checks: reads.concat(conditions),
       writes
-    }, asInternal(options));
+    }, options);
     state.completeResults(committed);
     return committed;
   } catch (error) {

@@ -12,17 +12,30 @@ import { backoffMs, childController, onAbort, sleep } from "./time.js";
   key;
   /** The version of a put. */ version;
   /** The size of a put's value in bytes. */ size;
-  /** The value of a put, unless it exceeds 64 KiB. */ value;
+  /** Whether the change is a put of more than 64 KiB. `value` and `text` then throw the code `value_omitted`. */ isValueOmitted;
+  /** The value of a put. See `isValueOmitted`. */ value;
   constructor(row){
     this.op = row.op;
     this.key = row.key;
     this.version = row.version ?? undefined;
     this.size = row.size;
     this.value = valueOfRow(row);
+    this.isValueOmitted = row.op === "put" && !this.value;
+    // Not enumerable, so that logging and spreading do not throw.
+    if (this.isValueOmitted) Object.defineProperty(this, "value", {
+      enumerable: false,
+      get: ()=>throwOmitted(row)
+    });
   }
   /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */ get text() {
     return this.value && textOf(this.key, this.value);
   }
+}
+function throwOmitted({ key, size }) {
+  const message = `The watch omits the value of ${JSON.stringify(key)}, which has ${size} bytes. Read the key with ` + "client.get if change.isValueOmitted is true.";
+  throw new TranDBError(message, {
+    code: "value_omitted"
+  });
 }
 const RECONNECT_DELAY_MS_MIN = 25;
 const RECONNECT_DELAY_MS_MAX = 2000;

@@ -2,6 +2,7 @@
 var _computedKey;
 // Background work that calls the user's functions, and its orderly stop.
 import { checkCount, checkFields } from "./arguments.js";
+import { Guard } from "./guard.js";
 import { onAbort, sleep } from "./time.js";
 /** The time for which a lease or a lock outlives its last renewal. */ export const LEASE_SECONDS = 10;
 export const OUTAGE_PAUSE_MS = 1000;
@@ -23,11 +24,12 @@ export class Worker {
     context.closing.throwIfAborted();
     context.workers.add(this);
     this.#context = context;
-    this.#ended = run(this.#stopping.signal, this.#stopped.signal, (error)=>{
+    const fail = (error)=>{
       console.warn(`trandb: a worker has stopped: ${error}`);
       this.#error = error;
       void this.stop();
-    }).then(()=>true);
+    };
+    this.#ended = Guard.outside(()=>run(this.#stopping.signal, this.#stopped.signal, fail)).then(()=>true);
   }
   /** Waits until the worker has stopped. Rejects with the code `wrong_database` if that has stopped it. */ async wait() {
     await new Promise((resolve)=>onAbort(this.#stopped.signal, resolve));

@@ -2,7 +2,7 @@
 import { checkFields, checkKey, kindOf, signalOf, toBytes, toKeys, toTtl } from "./arguments.js";
 import { encodeUtf8Pooled } from "./bytes.js";
 import { ignoreLostResult } from "./committer.js";
-import { ConflictError, InvalidArgumentError, onCode, ResultLostError } from "./errors.js";
+import { ConflictError, InvalidArgumentError, onCode, ResultLostError, TranDBError } from "./errors.js";
 import { toJson } from "./json.js";
 import { toDeletedRange } from "./range.js";
 import { Reader } from "./reader.js";
@@ -28,12 +28,15 @@ const PUT_MANY_FIELDS = [
   "signal"
 ];
 const DELETED_PAGE_KEYS = 1000;
+const DELETION_PASSES_MAX = 5;
 const OPERATIONS_MAX = 1024;
 const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
 /** The reads and writes of a client, on which its transactions and locks build. */ export class Writer extends Reader {
   #committer;
-  constructor(sender, committer){
+  #inspect;
+  constructor(sender, committer, inspect = ()=>[]){
     super(sender);
+    this.#inspect = inspect;
     this.#committer = committer;
   }
   /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */ async getMany(keys, options, ...rest) {
@@ -153,8 +156,10 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     }, options, rest);
   }
   /**
-   * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
-   * page by page: an error then concerns only its page, and another call deletes the rest.
+   * Deletes the keys of a range, and returns their number. The whole range was empty at some moment of the call.
+   *
+   * Up to 10,000 keys go in one transaction. A larger range first shrinks page by page: an error then concerns only its
+   * page, and another call deletes the rest. If writers keep the range that large, the code is `range_not_empty`.
    */
   async deleteRange(selection, options = {}, ...rest) {
     const { all, signal } = checkFields(options, [
@@ -162,45 +167,53 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       "signal"
     ], rest);
     const range = toDeletedRange(selection, all);
-    const deletePart = async (part)=>{
-      const committed = await this.commit({
-        writes: [
-          {
-            op: "delete",
-            ...range,
-            ...part
-          }
-        ]
-      }, {
-        signal
-      });
-      return required(committed, committed.deleted.at(0));
-    };
-    const whole = await deletePart({}).catch(onCode("transaction_too_large", undefined));
-    if (whole !== undefined) return whole;
     let deleted = 0;
     let lost;
-    let after;
-    do {
-      const last = (await this.keyPage(range, {
-        after,
-        limit: DELETED_PAGE_KEYS,
-        signal
-      })).next ?? undefined;
-      deleted += await deletePart({
-        ...after && {
-          after
-        },
-        ...last && {
-          last
-        }
-      }).catch((error)=>{
-        ignoreLostResult(error);
+    const deletePart = async (part)=>{
+      try {
+        const committed = await this.commit({
+          writes: [
+            {
+              op: "delete",
+              ...range,
+              ...part
+            }
+          ]
+        }, {
+          signal
+        });
+        deleted += required(committed, committed.deleted.at(0));
+      } catch (error) {
+        if (!(error instanceof ResultLostError)) return onCode("transaction_too_large", false)(error);
         lost = error;
-        return 0;
-      });
-      after = last;
-    }while (after !== undefined)
+      }
+      return true;
+    };
+    // A key can move behind the pages, so only a deletion of the whole range ends the call.
+    for(let passes = 0; !await deletePart({}); passes++){
+      if (passes === DELETION_PASSES_MAX) {
+        const message = `Writers refill the range faster than its deletion, which has removed ${deleted} keys. ` + "Stop the writers, and call again.";
+        throw new TranDBError(message, {
+          code: "range_not_empty"
+        });
+      }
+      let after;
+      do {
+        const { next } = await this.keyPage(range, {
+          after,
+          limit: DELETED_PAGE_KEYS,
+          consistent: false,
+          signal
+        });
+        if (next) await deletePart({
+          ...after && {
+            after
+          },
+          last: next
+        });
+        after = next ?? undefined;
+      }while (after)
+    }
     if (lost) throw lost;
     return deleted;
   }
@@ -208,7 +221,7 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
     return await this.#committer.commit(operations, checkFields(options, [
       "id",
       "signal"
-    ], rest));
+    ], rest), this.#inspect);
   }
   /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */ async outcome(id, options, ...rest) {
     return await this.#committer.outcome(id, signalOf(options, rest));
@@ -242,7 +255,7 @@ const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
       writes: [
         complete
       ]
-    }, options, complete);
+    }, options, this.#inspect, complete);
   }
   #changeExpiry(write, options, rest) {
     return this.#write(write, options, CONDITIONAL_FIELDS, rest).catch(ignoreLostResult).then(()=>true, onCode("key_not_found", false));

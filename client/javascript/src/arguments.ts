@@ -26,7 +26,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u;
 
 /** The type of the options that no other check covers. The string "false" must not count as true. */
 const OPTION_TYPES = new Map([
-  ...["all", "bigint", "consistent", "exists", "initial", "keepAlive", "keepTtl", "mayResend", "reload", "reverse"]
+  ..."all bigint consistent exists guard initial keepAlive keepTtl mayResend reload reverse".split(" ")
     .map((name) => [name, "boolean"] as const),
   ...["after", "ifVersion", "tokenFile", "version"].map((name) => [name, "string"] as const),
   ...["fetch", "onOutage"].map((name) => [name, "function"] as const),

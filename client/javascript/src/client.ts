@@ -3,13 +3,17 @@ import { Committer } from "./committer.ts";
 import { reportDraftsOf } from "./dropped_transactions.ts";
 import { Election } from "./election.ts";
 import { readEnvironment } from "./environment.ts";
+import { Guard } from "./guard.ts";
 import { HedgeBudget } from "./hedge_budget.ts";
+import { holdSnapshot } from "./held_snapshot.ts";
 import { InvalidArgumentError } from "./errors.ts";
 import { checkPeriod, namedPrefix } from "./job_layout.ts";
 import { JobQueue } from "./job_queue.ts";
 import { Lock, type LockOptions } from "./lock.ts";
+import { checkZeroBounds } from "./operations.ts";
 import { runPeriods } from "./periodic.ts";
 import { RateLimit, type RateLimitOptions } from "./rate_limit.ts";
+import type { ReadSender } from "./reader.ts";
 import { readJson } from "./response.ts";
 import { Router } from "./router.ts";
 import { closedError, Sender, toQuery } from "./sender.ts";
@@ -18,6 +22,7 @@ import { type ClientOptions, toSettings } from "./settings.ts";
 import { openSnapshot, Snapshot, type SnapshotOptions } from "./snapshot.ts";
 import { type StaleOptions, StaleReader } from "./stale.ts";
 import { Transaction, type TransactionOptions } from "./transaction.ts";
+import { checkOutsideFunction, runFunction } from "./transaction_functions.ts";
 import { createTransport } from "./transport_choice.ts";
 import { Watch, type WatchOptions } from "./watch.ts";
 import { Worker, type WorkerContext } from "./worker.ts";
@@ -32,6 +37,8 @@ import { Writer } from "./writer.ts";
 export class Client extends Writer {
   readonly #context: WorkerContext;
   readonly #committer: Committer;
+  /** The client of the transactions. Its writes carry guards, and it may be used in a transaction's function. */
+  readonly #guarded: Writer;
   /** Stale reads must not queue behind calls that wait for a majority, or leave a node that lacks a majority. */
   readonly #staleSender: Sender;
   readonly #closing = new AbortController();
@@ -50,14 +57,25 @@ export class Client extends Writer {
     const [transport, hedges] = [createTransport(settings.endpoints, options), new HedgeBudget()];
     const sender = new Sender(new Router(settings, transport, hedges));
     const committer = new Committer(sender);
-    super(sender, committer);
+    const reads: ReadSender = {
+      send: (call) => (checkOutsideFunction(sender, "reads"), sender.send(call)),
+      hold: (id) => holdSnapshot(this.#context, id),
+    };
+    super(reads, committer, (operations) => {
+      checkOutsideFunction(sender, operations.writes?.length ? "writes" : "reads");
+      checkZeroBounds(operations);
+      return Guard.of(sender);
+    });
+    const internal = new Writer(sender, committer);
+    this.#guarded = new Writer(sender, committer, () => Guard.of(sender));
     this.#context = {
       client: this,
+      internal,
       sender,
       closing: this.#closing.signal,
       cleanups: new Set(),
       pauseEnds: new Map(),
-      transaction: (work) => this.transaction(work),
+      transaction: (work) => this.#run(internal, work, {}),
       workers: new Set(),
     };
     this.#committer = committer;
@@ -67,6 +85,9 @@ export class Client extends Writer {
   /**
    * Runs `work`, commits its transaction, and returns its result. If anything that it read has changed, `work` runs
    * again, so it must have no other effects. If it throws, nothing is written.
+   *
+   * `work` reads and writes through `tx`. A read or a write through this client fails the transaction with an
+   * `InvalidArgumentError`. Browsers detect that only before the first `await` of `work`.
    */
   async transaction<T>(
     work: (tx: Transaction) => T | Promise<T>,
@@ -74,13 +95,14 @@ export class Client extends Writer {
     ...rest: never[]
   ): Promise<T> {
     checkNoMore(rest);
-    const run = (tx: Transaction) => this.#committer.functions.runTransactionFunction(work, tx);
-    return await Transaction.run(this, run, options, this.#context.sender.settings.timeoutMs);
+    checkOutsideFunction(this.#context.sender, "begins a transaction");
+    return await this.#run(this.#guarded, work, options);
   }
 
   /** Begins a transaction that the caller commits or rolls back, and that is not run again. */
   begin(options: CallOptions = {}, ...rest: never[]): Transaction {
-    return new Transaction(this, signalOf(options, rest));
+    checkOutsideFunction(this.#context.sender, "begins a transaction");
+    return new Transaction(this.#guarded, signalOf(options, rest));
   }
 
   /** Watches the keys that start with `prefix`. It returns once the watch has begun. */
@@ -140,21 +162,23 @@ export class Client extends Writer {
   /**
    * Acquires the lock `key`, and waits for as long as others hold it. Once it has found the lock held, it outlasts
    * outages. A lock is not reentrant. After an unknown outcome the key expires, or is removed in the background.
+   *
+   * The lock guards the writes of the function that awaits this call, and of all that this function then calls or
+   * starts, until `release`. A caller to which the function returns the lock is not guarded.
    */
-  async lock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock> {
-    checkNoMore(rest);
-    return await Lock.acquire(this.#context, key, options);
+  lock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock> {
+    return Lock.guardAwaiter(() => (checkNoMore(rest), Lock.acquire(this.#context, key, options)));
   }
 
   /** Like `lock`, but returns `null` if the lock is held. */
-  async tryLock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock | null> {
-    checkNoMore(rest);
-    return await Lock.tryAcquire(this.#context, key, options);
+  tryLock(key: string, options: LockOptions = {}, ...rest: never[]): Promise<Lock | null> {
+    return Lock.guardAwaiter(() => (checkNoMore(rest), Lock.tryAcquire(this.#context, key, options)));
   }
 
   /**
-   * Runs `work` under the lock `key`, and returns its result. If the lock was lost meanwhile, or may have been, it
-   * throws a `LeaseEndedError` once `work` has ended. A lock whose release fails expires by itself.
+   * Runs `work` under the lock `key`, and returns its result. The lock guards the writes of `work`. If the lock was
+   * lost meanwhile, or may have been, the call throws a `LeaseEndedError` once `work` has ended. A lock whose release
+   * fails expires by itself.
    */
   async withLock<T>(
     key: string,
@@ -162,8 +186,8 @@ export class Client extends Writer {
     options: Omit<LockOptions, "session"> = {},
     ...rest: never[]
   ): Promise<T> {
-    checkFields(options, ["ttl", "value", "signal"], rest);
-    return await Lock.hold(await this.lock(key, options), work);
+    checkFields(options, ["ttl", "value", "guard", "signal"], rest);
+    return await Lock.hold(() => Lock.acquire(this.#context, key, options), work);
   }
 
   /** Returns the election that has the key `key`. It sends nothing. */
@@ -214,14 +238,19 @@ export class Client extends Writer {
     return this.close();
   }
 
+  #run<T>(client: Writer, work: (tx: Transaction) => T | Promise<T>, options: TransactionOptions): Promise<T> {
+    const { sender } = this.#context;
+    return Transaction.run(client, (tx) => runFunction(sender, () => work(tx)), options, sender.settings.timeoutMs);
+  }
+
   async #close(): Promise<void> {
     const { sender, cleanups, workers } = this.#context;
     if (workers.size > 0) await Promise.allSettled([...workers].map((worker) => worker.stop()));
     this.#closing.abort(closedError());
-    await Promise.allSettled([...cleanups].map((cleanup) => cleanup()));
+    await Promise.allSettled([...cleanups].map(Guard.outside));
     await Promise.all([sender.drain(), this.#staleSender.drain()]);
     await this.#committer.close();
     sender.router.transport.close();
-    reportDraftsOf(this);
+    reportDraftsOf(this.#guarded);
   }
 }

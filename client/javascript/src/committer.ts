@@ -8,6 +8,7 @@ import { type CallOptions, checkId, toBytes } from "./arguments.ts";
 import { newId } from "./bytes.ts";
 import { onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } from "./errors.ts";
 import type { Call, Failed, Result } from "./exchange.ts";
+import { Guard } from "./guard.ts";
 import { type KeyRoute, type KeyWrite, toKeyRoute } from "./key_route.ts";
 import {
   type Committed,
@@ -15,13 +16,11 @@ import {
   encodeOperations,
   type Operations,
   readCommitted,
-  warnOfZeroBound,
 } from "./operations.ts";
 import { isRemembered, mayRepeat, UnsettledWrites } from "./outcome_ages.ts";
 import { Failure, readJson, RECEIPT_HEADER } from "./response.ts";
 import type { Sender } from "./sender.ts";
 import { type Moment, moment } from "./time.ts";
-import { TransactionFunctions } from "./transaction_functions.ts";
 import type { HttpResponse } from "./transport.ts";
 
 /** The options of every write. */
@@ -34,12 +33,8 @@ export interface WriteOptions extends CallOptions {
   readonly id?: string;
 }
 
-const IS_INTERNAL = Symbol("is internal");
-
-/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */
-export function asInternal<T extends WriteOptions>(options: T): T {
-  return { ...options, [IS_INTERNAL]: true };
-}
+/** Sees each valid commit before it is sent, and may refuse it. Returns the guards that its writes carry. */
+export type Inspection = (operations: Operations) => readonly Guard[];
 
 /** The outcome of a write, as the server reports it. */
 export type Outcome = "committed" | "not_committed" | "in_progress";
@@ -48,6 +43,7 @@ export type Outcome = "committed" | "not_committed" | "in_progress";
 interface EncodedWrite extends EncodedOperations {
   readonly valueBytes?: number;
   readonly route?: KeyRoute;
+  readonly headers?: Record<string, string>;
 }
 
 const SERVER_TIMEOUT_MS_MAX = 60_000;
@@ -58,7 +54,6 @@ const RUN_STATUSES = [404, 409, 422];
 
 /** The writes of a client. */
 export class Committer {
-  readonly functions: TransactionFunctions = new TransactionFunctions();
   readonly #sender: Sender;
   readonly #acknowledgements: Acknowledgements;
   readonly #unsettled = new UnsettledWrites();
@@ -72,20 +67,20 @@ export class Committer {
   }
 
   /** `single` is the only write of `operations`, if the caller has written one key. */
-  async commit(operations: Operations, options: WriteOptions, single?: KeyWrite): Promise<Committed> {
-    const { id, signal } = options;
+  async commit(
+    operations: Operations,
+    options: WriteOptions,
+    inspect: Inspection,
+    single?: KeyWrite,
+  ): Promise<Committed> {
     const encoded: EncodedWrite = {
       ...encodeOperations(operations),
       valueBytes: single && "value" in single ? toBytes(single.value).length : undefined,
       route: single && this.#takesKeyRoutes && !operations.checks?.length ? toKeyRoute(single) : undefined,
     };
-    if (encoded.hasWrites && !(IS_INTERNAL in options)) {
-      this.functions.inspectWrite(encoded.home);
-      warnOfZeroBound(operations);
-    }
-    if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
-    if (!encoded.hasWrites) return await this.#read(encoded, signal);
-    return await this.#sender.admit({ signal }, () => this.#write(encoded, undefined, signal));
+    const guards = inspect(operations);
+    if (guards.length === 0 || !encoded.hasWrites) return await this.#send(encoded, options);
+    return await Guard.write(guards, (headers) => this.#send({ ...encoded, headers }, options));
   }
 
   /** Returns `null` if the server does not know the write. */
@@ -101,6 +96,12 @@ export class Committer {
   /** Sends the remaining acknowledgements. */
   close(): Promise<void> {
     return this.#acknowledgements.close();
+  }
+
+  #send(operations: EncodedWrite, { id, signal }: WriteOptions): Promise<Committed> {
+    if (id !== undefined) return this.#commitAs(checkId(id), operations, signal);
+    if (!operations.hasWrites) return this.#read(operations, signal);
+    return this.#sender.admit({ signal }, () => this.#write(operations, undefined, signal));
   }
 
   async #commitAs(id: string, operations: EncodedWrite, signal: AbortSignal | undefined): Promise<Committed> {
@@ -143,8 +144,8 @@ export class Committer {
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response: HttpResponse) => readCommitted(response, operations);
-    const { home: key, targetOf, valueBytes } = operations;
-    const request = { method: "POST", path: "/transactions", body, valueBytes };
+    const { home: key, targetOf, valueBytes, headers } = operations;
+    const request = { method: "POST", path: "/transactions", headers, body, valueBytes };
     return { ...request, key, signal, firstSent, mayWrite: firstSent !== undefined, read, targetOf };
   }
 
@@ -153,11 +154,13 @@ export class Committer {
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
-    const { home: key, targetOf, route } = operations;
+    const { home: key, targetOf, route, headers } = operations;
     const toTransaction = (batch: readonly Acknowledgement[]) =>
       this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = route ? [] : this.#acknowledgements.take();
-    let call = route ? { ...route(id), key, signal, firstSent, mayWrite: true, targetOf } : toTransaction(batch);
+    let call = route
+      ? { ...route(id, headers), key, signal, firstSent, mayWrite: true, targetOf }
+      : toTransaction(batch);
     let result = await this.#sender.exchange(call);
     if (route && result.failure && isFaultOfProxy(result) && mayRepeat(firstSent) && !signal?.aborted) {
       call = toTransaction([]);

@@ -9,7 +9,7 @@ import { childController, sleep } from "./time.ts";
 /** The options of a campaign: a `session`, or else a `ttl`. */
 export type CampaignOptions = Omit<LockOptions, "value">;
 
-const CAMPAIGN_FIELDS = ["ttl", "session", "signal"];
+const CAMPAIGN_FIELDS = ["ttl", "session", "guard", "signal"];
 /** The delay after an observer's failed read. */
 const RETRY_DELAY_MS = 100;
 
@@ -27,14 +27,14 @@ export class Election {
     this.#context = context;
   }
 
-  /** Waits until the caller is the leader, and publishes `value`. */
-  async campaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock> {
-    return await Lock.acquire(this.#context, this.key, toLockOptions(value, options, rest));
+  /** Waits until the caller is the leader, and publishes `value`. It guards writes as `client.lock` does. */
+  campaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock> {
+    return Lock.guardAwaiter(() => Lock.acquire(this.#context, this.key, toLockOptions(value, options, rest)));
   }
 
   /** Like `campaign`, but returns `null` if there is a leader. */
-  async tryCampaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock | null> {
-    return await Lock.tryAcquire(this.#context, this.key, toLockOptions(value, options, rest));
+  tryCampaign(value: Value, options: CampaignOptions = {}, ...rest: never[]): Promise<Lock | null> {
+    return Lock.guardAwaiter(() => Lock.tryAcquire(this.#context, this.key, toLockOptions(value, options, rest)));
   }
 
   /** Returns the leader's value and fencing token, or `null` without a leader. */

@@ -109,7 +109,10 @@ export class ResultLostError extends TranDBError {
   }
 }
 
-/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */
+/**
+ * A session, a lock or a leadership has ended, or may have. It undoes no earlier write of its holder. With the code
+ * `lock_lost`, the server has refused a write in the scope of a lost lock.
+ */
 export class LeaseEndedError extends TranDBError {
   override readonly name: string = "LeaseEndedError";
 }

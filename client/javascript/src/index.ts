@@ -30,7 +30,15 @@ export type { Lock, LockOptions } from "./lock.ts";
 export type { Check, Committed, Lifetime, Operations, PutLifetime, Read, SessionLike, Write } from "./operations.ts";
 export { type Bounds, compareKeys, type KeyRange, type Page, type Selection, type VersionedRange } from "./range.ts";
 export type { RateLimit, RateLimitOptions } from "./rate_limit.ts";
-export type { ConsistencyOptions, FolderPage, IterationOptions, KeyPage, PageOptions, Reader } from "./reader.ts";
+export type {
+  ConsistencyOptions,
+  FolderPage,
+  IterationOptions,
+  KeyPage,
+  LoopOptions,
+  PageOptions,
+  Reader,
+} from "./reader.ts";
 export type { Session, SessionOptions } from "./session.ts";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.ts";
 export type { Snapshot, SnapshotOptions } from "./snapshot.ts";

@@ -68,15 +68,15 @@ export class JobQueue<T = unknown> {
     return new Worker(this.#context, (...controls) => worker.run(concurrency, ...controls));
   }
 
-  /** Counts the jobs that are delayed, due or running. */
+  /** Counts the jobs that are delayed, due or running. The count may miss or repeat a job that moves meanwhile. */
   count(): Promise<number> {
-    return this.#context.client.count(`${this.#prefix}jobs/`);
+    return this.#context.client.count(`${this.#prefix}jobs/`, { consistent: false });
   }
 
   /** Iterates over the dead letters, oldest first. */
   async *deadLetters(): AsyncGenerator<DeadLetter, void, undefined> {
     const dead = `${this.#prefix}dead/`;
-    for await (const { key, value } of this.#context.client.entries(dead)) {
+    for await (const { key, value } of this.#context.client.entries(dead, { consistent: false })) {
       yield parseDeadLetter(key.slice(dead.length), value);
     }
   }

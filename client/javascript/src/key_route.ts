@@ -15,8 +15,8 @@ import type { HttpResponse } from "./transport.ts";
 /** A write of one key. */
 export type KeyWrite = Write & { readonly key: string };
 
-/** Builds the request of a write with the given id. */
-export type KeyRoute = (id: string) => Query<Committed>;
+/** Builds the request of a write with the given id, and further headers. */
+export type KeyRoute = (id: string, headers?: Record<string, string>) => Query<Committed>;
 
 /** Keys that a proxy may turn into another key or route, such as `/a`, `b/../a`, `b\a` and `a/ttl`. */
 const FRAGILE_KEY = /[\p{Cc}\\]|(^|\/)\.{0,2}(\/|$)|\/(add|append|max|ttl)$/u;
@@ -30,9 +30,9 @@ export function toKeyRoute(write: KeyWrite): KeyRoute | undefined {
   if (FRAGILE_KEY.test(key) || ("session" in write && write.session) || ("keepTtl" in write && write.keepTtl)) return;
   const request = toRequest(write);
   const ttl = "ttl" in write && write.ttl !== undefined && { ttl: String(toTtl(write.ttl)) };
-  return request && ((id) => ({
+  return request && ((id, headers) => ({
     ...request,
-    headers: { "idempotency-key": id, ...ttl },
+    headers: { "idempotency-key": id, ...ttl, ...headers },
     read: (response) => readResult(write, id, response),
     convertProblem,
   }));

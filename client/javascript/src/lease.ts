@@ -1,6 +1,7 @@
 // The holder's view of a time to live at the server, and its renewal in the background.
 
 import { isWrongDatabase, LeaseEndedError } from "./errors.ts";
+import { Guard } from "./guard.ts";
 import type { Settings } from "./settings.ts";
 import { ageMs, backoffMs, childController, type Moment, sleep, startTimer } from "./time.ts";
 
@@ -73,7 +74,9 @@ export class Lease {
   /** Ends the lease for good. `how` completes the sentence of the signal's reason. */
   end(how: string): void {
     this.#cancelTimer();
-    if (!this.#controller.signal.aborted) this.#controller.abort(new LeaseEndedError(`${this.#name} ${how}.`));
+    if (this.#controller.signal.aborted) return;
+    // A listener that releases the lock must not take the task that has noticed the loss out of the lock's scope.
+    Guard.outside(() => this.#controller.abort(new LeaseEndedError(`${this.#name} ${how}.`)));
   }
 
   /**

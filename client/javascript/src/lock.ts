@@ -1,5 +1,4 @@
 import { type CallOptions, checkFields, checkKey, keyPath, signalOf, toBytes, toTtl, type Value } from "./arguments.ts";
-import { asInternal } from "./committer.ts";
 import type { Context } from "./context.ts";
 import { fencingToken } from "./entry.ts";
 import {
@@ -11,6 +10,7 @@ import {
   TranDBError,
   UnknownOutcomeError,
 } from "./errors.ts";
+import { Guard } from "./guard.ts";
 import { Lease } from "./lease.ts";
 import { cleanUp } from "./lock_cleanup.ts";
 import { beginPause } from "./lock_pauses.ts";
@@ -18,6 +18,7 @@ import { pauseInOutage, waitForLock } from "./lock_queue.ts";
 import { mayRepeat } from "./outcome_ages.ts";
 import { readNothing } from "./response.ts";
 import { leaseOf, type Session } from "./session.ts";
+import { onAwaited } from "./tasks.ts";
 import { type Moment, moment, now, onAbort } from "./time.ts";
 import { checkHasFinished, checkHasRun } from "./unfinished_work.ts";
 
@@ -29,13 +30,18 @@ export interface LockOptions extends CallOptions {
   readonly session?: Session;
   /** The value of the key, such as the holder's name. It is empty by default. */
   readonly value?: Value;
+  /** Whether the writes in the lock's scope commit only while it is held: `true` by default. */
+  readonly guard?: boolean;
 }
 
 /**
  * A lock: a key that its holder has created. The client renews it until `release`.
  *
  * A process can pause for longer than any time to live, and then work on beside the next holder. So the resource
- * has to refuse the old holder: call `tx.requireLock` in transactions, and send `fencingToken` to other systems.
+ * has to refuse the old holder. TranDB refuses the client's writes in the lock's scope with a `LeaseEndedError`. Send
+ * `fencingToken` to other systems. In a browser, the scope is the whole client.
+ *
+ * A new value of the key has a new version, so it ends the lock, even if the holder writes it.
  */
 export class Lock {
   readonly key: string;
@@ -46,6 +52,10 @@ export class Lock {
   readonly #session: Session | undefined;
   /** Under a session it has no time of its own, and ends with that session. */
   readonly #lease: Lease;
+  readonly #guard: Guard;
+  /** Whether a task can still enter the scope. */
+  #isGuarding = false;
+  #onRelease = () => {};
   readonly #acquiredAt = now();
   #isReleased = false;
   /** The repeats of a release that has failed. */
@@ -60,11 +70,13 @@ export class Lock {
     this.#ttl = ttl;
     this.#session = session;
     this.#lease = new Lease(`The lock ${JSON.stringify(key)}`, ttl);
+    const onLoss = () => this.#lease.end("has expired, or was deleted or replaced");
+    this.#guard = new Guard({ owner: context.sender, key, version, session, onLoss });
   }
 
   /** Use `client.tryLock`. */
   static async tryAcquire(context: Context, key: string, options: LockOptions, isWaiter = false): Promise<Lock | null> {
-    const { client } = context;
+    const client = context.internal;
     const { session, value = "", signal } = checkOptions(key, options);
     if (session && leaseOf(session)!.dueInMs <= 0) await session.renew({ signal });
     session?.signal.throwIfAborted();
@@ -73,7 +85,7 @@ export class Lock {
     const ttl = session?.ttl ?? toTtl(options.ttl ?? 30);
     const sentAt = moment();
     const lifetime = session ? { session } : { ttl };
-    const put = (id?: string) => client.put(key, value, asInternal({ ifVersion: null, id, signal, ...lifetime }));
+    const put = (id?: string) => client.put(key, value, { ifVersion: null, id, signal, ...lifetime });
     let version: string;
     try {
       version = await (isWaiter ? putThroughOutage(put, sentAt, signal!) : put());
@@ -92,6 +104,7 @@ export class Lock {
       throw error;
     }
     const lock = new Lock(context, key, version, ttl, session);
+    lock.#isGuarding = options.guard ?? true;
     if (!session) await lock.#lease.begin(sentAt, () => lock.renew());
     context.closing.throwIfAborted();
     lock.#keepAlive();
@@ -107,10 +120,20 @@ export class Lock {
     return await waitForLock(context, key, [options.signal, session?.signal], tryOnce).finally(stopRenewals);
   }
 
+  /** Acquires a lock, whose scope begins in each task that awaits the result. */
+  static guardAwaiter<T extends Lock | null>(acquire: () => Promise<T>): Promise<T> {
+    const acquisition = Guard.outside(async () => await acquire());
+    const [result, stop] = onAwaited(acquisition, (lock) => lock && lock.#isGuarding && lock.#guard.enter(false));
+    acquisition.then((lock) => lock && lock.#isGuarding ? lock.#onRelease = stop : stop(), stop);
+    return result;
+  }
+
   /** Use `client.withLock`. */
-  static async hold<T>(lock: Lock, work: (lock: Lock) => T | Promise<T>): Promise<T> {
+  static async hold<T>(acquire: () => Promise<Lock>, work: (lock: Lock) => T | Promise<T>): Promise<T> {
+    const lock = await Guard.outside(acquire);
     let result: T;
     try {
+      if (lock.#isGuarding) lock.#guard.enter(true);
       result = await work(lock);
       // A promise in an object is the usual way to let work outlast a lock.
       if (Array.isArray(result)) await checkHasFinished(result);
@@ -119,6 +142,8 @@ export class Lock {
       // An error of the release would hide what became of `work`.
       await lock.release().catch(() => {});
       throw error;
+    } finally {
+      lock.#guard.leave(true);
     }
     await lock.#endBlock().catch((error) => {
       if (error instanceof LeaseEndedError) throw error;
@@ -149,10 +174,16 @@ export class Lock {
   /**
    * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
    * key expires by its `ttl`. Under a session the client repeats the release in the background.
+   *
+   * It first waits for the guarded writes that are under way. After a loss, only the calling function leaves the lock's
+   * scope. The tasks that it has started stay guarded, and so does the function of `withLock`.
    */
   async release(options?: CallOptions): Promise<boolean> {
     const signal = signalOf(options);
     this.#isGivenUp ||= !this.signal.aborted;
+    this.#isGuarding = false;
+    this.#onRelease();
+    this.#guard.leave(false);
     return await this.#delete("was released", signal);
   }
 
@@ -179,8 +210,10 @@ export class Lock {
     const heldMs = now() - this.#acquiredAt;
     // A waiter of this client may see the release before its response arrives.
     beginPause(this.#context, this.key, heldMs);
-    const deletion = this.#context.client.delete(this.key, asInternal({ ifVersion: this.version, signal }));
-    const wasHeld = await deletion.then(() => true, onCode("conflict", false)).catch((error) => {
+    const remove = () =>
+      this.#context.internal.delete(this.key, { ifVersion: this.version, signal })
+        .then(() => true, onCode("conflict", false));
+    const wasHeld = await this.#guard.release(this.#isGivenUp, remove).catch((error) => {
       if (this.#session) this.#cleaning ??= cleanUp(this.#context, this.#session, () => this.#delete(how));
       throw error;
     });
@@ -219,7 +252,7 @@ export class Lock {
 
   /** Another client may delete the key while its session lives. */
   async #checkKey(signal: AbortSignal | undefined): Promise<void> {
-    const isHeld = (await this.#context.client.get(this.key, { signal }))?.version === this.version;
+    const isHeld = (await this.#context.internal.get(this.key, { signal }))?.version === this.version;
     if (!isHeld) this.#lease.end("was deleted or replaced");
   }
 }
@@ -247,7 +280,7 @@ async function putThroughOutage(
 
 function checkOptions(key: string, options: LockOptions): LockOptions {
   checkKey(key);
-  checkFields(options, ["ttl", "session", "value", "signal"]);
+  checkFields(options, ["ttl", "session", "value", "guard", "signal"]);
   toBytes(options.value ?? "");
   toTtl(options.ttl ?? 30);
   if (options.session !== undefined && (options.ttl !== undefined || !leaseOf(options.session))) {

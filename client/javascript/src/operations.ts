@@ -20,7 +20,6 @@ import type { Target } from "./failed_attempts.ts";
 import { type Bounds, type Page, pageOfRow, type PageRow, type VersionedRange } from "./range.ts";
 import { Failure, readJson } from "./response.ts";
 import type { HttpResponse } from "./transport.ts";
-import { warnOnce } from "./warnings.ts";
 
 /** A session, or its id. */
 export type SessionLike = string | { readonly id: string };
@@ -168,16 +167,16 @@ function blamedTarget(lists: Record<string, readonly Fields[]>, problem: Problem
   return keys.size === 1 ? { key: [...keys][0] } : undefined;
 }
 
-/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */
-export function warnOfZeroBound({ checks = [], writes = [] }: Operations): void {
+/** Refuses "at least 0" as the only check of a key that the commit subtracts from. It sees the key before that. */
+export function checkZeroBounds({ checks = [], writes = [] }: Operations): void {
   for (const check of checks) {
     if (!("atLeast" in check) || Number(check.atLeast) !== 0) continue;
     const write = writes.find((write) => write.op === "add" && write.key === check.key);
     if (!write || !("number" in write) || write.number >= 0) continue;
-    warnOnce(
-      "bound of zero",
-      `the checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` +
-        `Check atLeast: ${-write.number}.`,
+    if (checks.some((other) => other !== check && "key" in other && other.key === check.key)) continue;
+    throw new InvalidArgumentError(
+      `The checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` +
+        `Nothing was written. Check atLeast: ${-write.number}, or call tx.requireAtLeast in a transaction.`,
     );
   }
 }

@@ -59,7 +59,8 @@ export class QueueWorker<T> {
       const delayed = this.#jobs + String(Date.now() + 1).padStart(13, "0");
       const due = { prefix: this.#jobs, end: delayed };
       try {
-        for await (const entry of this.#context.client.entries(due, { pageSize: PAGE_SIZE, signal: stopping })) {
+        const scan = { pageSize: PAGE_SIZE, consistent: false, signal: stopping };
+        for await (const entry of this.#context.internal.entries(due, scan)) {
           if (stopping.aborted || now() > scanEnd) {
             nextDue = 0;
             break;
@@ -93,10 +94,11 @@ export class QueueWorker<T> {
 
   /** Returns the due time of the first job from the key `start` on. It reads no job's value. */
   async #firstDue(start: string, signal: AbortSignal): Promise<number> {
-    for await (const { key } of this.#context.client.keys({ prefix: this.#jobs, start }, { pageSize: 1, signal })) {
+    const scan = { pageSize: 1, consistent: false, signal };
+    for await (const { key } of this.#context.internal.keys({ prefix: this.#jobs, start }, scan)) {
       const name = parseName(key.slice(this.#jobs.length));
       if (name) return name.due;
-      const entry = await this.#context.client.get(key);
+      const entry = await this.#context.internal.get(key);
       if (entry) await this.#bury(entry);
     }
     return Infinity;
@@ -104,7 +106,7 @@ export class QueueWorker<T> {
 
   /** Writes unless `entry` has changed, and returns whether it has written. */
   #replace({ key, version }: Entry, writes: Write[]): Promise<boolean> {
-    const commit = this.#context.client.commit({ checks: [{ key, version }], writes });
+    const commit = this.#context.internal.commit({ checks: [{ key, version }], writes });
     return commit.then(() => true, onCode("conflict", false));
   }
 
@@ -160,7 +162,7 @@ export class QueueWorker<T> {
     try {
       // The first try can conflict with a renewal that was under way.
       for (let tries = 0; tries < 2; tries++) {
-        const entry = await this.#context.client.get(key);
+        const entry = await this.#context.internal.get(key);
         if (!entry || parseJob(jobName(job), entry.value)?.attempts !== job.attempts) return;
         if (await this.#replace(entry, writes)) return;
       }

@@ -2,6 +2,7 @@ import {
   type CallOptions,
   checkCount,
   checkFields,
+  checkHandle,
   checkKey,
   checkNoMore,
   checkPrefix,
@@ -11,6 +12,7 @@ import {
 } from "./arguments.ts";
 import { Entry, entryOfRow, type KeyInfo, type Row } from "./entry.ts";
 import { InvalidArgumentError, onCode, UnavailableError } from "./errors.ts";
+import { explainLostMoment, type HeldSnapshot, HOLD_SECONDS } from "./held_snapshot.ts";
 import { fromJson } from "./json.ts";
 import { compareKeys, type Page, pageOfRow, type PageRow, RANGE_KEYS_MAX, type Selection, toRange } from "./range.ts";
 import { Failure, readJson, readVersion } from "./response.ts";
@@ -33,9 +35,12 @@ export interface IterationOptions extends PageOptions {
   readonly pageSize?: number;
 }
 
-/** The option of a count or a page of keys. */
+/** The option of a count, a page of keys or a loop. */
 export interface ConsistencyOptions extends CallOptions {
-  /** Reads at one moment. The call fails with an `UnavailableError` if the server cannot. */
+  /**
+   * `true` by default: the call reads one moment, or fails with an `UnavailableError`. With `false` it opens no
+   * snapshot, and a key that is written meanwhile may be missing or present.
+   */
   readonly consistent?: boolean;
 }
 
@@ -52,13 +57,22 @@ export interface FolderPage extends KeyPage {
   readonly folders: string[];
 }
 
+/** The options of a loop over a range. */
+export type LoopOptions = IterationOptions & ConsistencyOptions;
+
 /** The items of a range, which are read page by page. */
 export type Listing<T> = AsyncGenerator<T, void, undefined>;
 
 type KeyPageOptions = PageOptions & ConsistencyOptions;
 
+/** The options of a page, with the parameters by which a loop opens or reads its snapshot. */
+type RangeQuery = KeyPageOptions & { readonly hold?: number; readonly snapshot?: string };
+
 /** The part of a sender that reads use. */
-export type ReadSender = Pick<Sender, "send">;
+export interface ReadSender extends Pick<Sender, "send"> {
+  /** Keeps the snapshot of a loop alive. Without it, loops open no snapshot. */
+  readonly hold?: (id: string) => HeldSnapshot;
+}
 
 /** The longest path and query of a read. Many proxies refuse more than 8 KiB. */
 const TARGET_BYTES_MAX = 7 * 1024;
@@ -138,19 +152,22 @@ export class Reader {
     return all.map((key) => found.get(key) ?? null);
   }
 
-  /** Yields the keys of a range. Outside a snapshot, a key that is written meanwhile may be missing or present. */
-  keys(range: Selection = "", options: IterationOptions = {}, ...rest: never[]): Listing<KeyInfo> {
+  /**
+   * Yields the keys of a range at one moment. A loop over several pages keeps a snapshot open until it ends. If the
+   * server loses that snapshot, the loop throws an `UnavailableError`.
+   */
+  keys(range: Selection = "", options: LoopOptions = {}, ...rest: never[]): Listing<KeyInfo> {
     checkNoMore(rest);
-    return iterate(options, (page) => this.keyPage(range, page).then(({ keys, next }) => [keys, next]));
+    return this.#loop("/keys", range, options, LIST_LIMIT_MAX, (page: KeyPage) => page.keys);
   }
 
-  /** Like `keys`, with the values. Outside a snapshot each page is a moment of its own. */
-  entries(range: Selection = "", options: IterationOptions = {}, ...rest: never[]): Listing<Entry> {
+  /** Like `keys`, with the values. */
+  entries(range: Selection = "", options: LoopOptions = {}, ...rest: never[]): Listing<Entry> {
     checkNoMore(rest);
-    return iterate(options, (page) => this.page(range, page).then(({ entries, next }) => [entries, next]));
+    return this.#loop("/values", range, options, RANGE_KEYS_MAX, (page: PageRow) => pageOfRow(page).entries);
   }
 
-  /** Returns one page of keys: 100 by default, and up to 1,000. */
+  /** Returns one page of keys at one moment: 100 by default, and up to 1,000. */
   async keyPage(range: Selection = "", options: KeyPageOptions = {}, ...rest: never[]): Promise<KeyPage> {
     checkFields(options, [...PAGE_FIELDS, "consistent"], rest);
     const { keys, next } = await this.#readRange<KeyPage>("/keys", range, options, LIST_LIMIT_MAX);
@@ -181,10 +198,42 @@ export class Reader {
     return pageOfRow(await this.#readRange<PageRow>("/values", range, options, RANGE_KEYS_MAX));
   }
 
-  /** Counts the keys of a range. */
+  /** Counts the keys of a range at one moment. */
   async count(range: Selection = "", options: ConsistencyOptions = {}, ...rest: never[]): Promise<number> {
     checkFields(options, ["consistent", "signal"], rest);
     return (await this.#readRange<{ count: number }>("/count", range, options, 0)).count;
+  }
+
+  /** Yields the items of all pages. If there are several, they come from a snapshot that lasts as long as the loop. */
+  async *#loop<P, T>(
+    route: string,
+    range: Selection,
+    options: LoopOptions,
+    limitMax: number,
+    itemsOf: (page: P) => T[],
+  ): Listing<T> {
+    const { consistent, ...iteration } = checkFields(options, [...PAGE_FIELDS, "pageSize", "consistent"]);
+    const hold = consistent === false || this.#snapshot ? undefined : this.#sender.hold;
+    let held: HeldSnapshot | undefined;
+    const read = async (query: RangeQuery): Promise<[T[], string | null]> => {
+      const page = await this.#readRange<P & { next: string | null; snapshot?: string }>(route, range, query, limitMax);
+      if (query.hold && page.next !== null) held = hold!(checkHandle(page.snapshot, "loop's snapshot"));
+      return [itemsOf(page), page.next];
+    };
+    try {
+      yield* iterate(iteration, async (page) => {
+        if (!hold) return await read({ ...page, consistent });
+        if (held) return await read({ ...page, snapshot: held.id }).catch(explainLostMoment);
+        if (page.limit === options.limit) {
+          // The whole loop fits one page, unless the server ends that page early.
+          const [items, next] = await read(page);
+          if (next === null || items.length === page.limit) return [items, next];
+        }
+        return await read({ ...page, hold: HOLD_SECONDS });
+      });
+    } finally {
+      await held?.close();
+    }
   }
 
   #readKey<T>(
@@ -201,15 +250,18 @@ export class Reader {
   async #readRange<T>(
     route: string,
     range: Selection,
-    options: KeyPageOptions,
+    options: RangeQuery,
     limitMax: number,
     delimiters: readonly string[] = [],
   ): Promise<T> {
-    const { after, reverse, limit, consistent, signal } = options;
+    const { after, reverse, limit, consistent, hold, snapshot = this.#snapshot, signal } = options;
     if (after !== undefined) checkKey(after);
     if (limit !== undefined) checkCount("limit", limit, 1, limitMax);
     const bounds = toRange(range);
-    const path = route + toQuery({ ...bounds, after, reverse, limit, consistent, snapshot: this.#snapshot }) +
+    const moment = snapshot
+      ? { snapshot }
+      : { hold, consistent: route === "/values" ? undefined : consistent?.toString() };
+    const path = route + toQuery({ ...bounds, after, reverse, limit, ...moment }) +
       delimiters.map((text) => `&delimiter=${encodeURIComponent(text)}`).join("");
     const read = (response: HttpResponse) => {
       const body = readJson<T & { next?: string | null; consistent?: boolean }>(response);

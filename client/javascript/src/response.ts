@@ -4,7 +4,14 @@
 // it has the form that its request expects. Any other response proves nothing, and counts against its endpoint.
 
 import { decodeUtf8 } from "./bytes.ts";
-import { ConflictError, type ErrorDetails, type Problem, TranDBError, UnavailableError } from "./errors.ts";
+import {
+  ConflictError,
+  type ErrorDetails,
+  LeaseEndedError,
+  type Problem,
+  TranDBError,
+  UnavailableError,
+} from "./errors.ts";
 import { describeNetworkError, isCertificateFailure, isConnectFailure } from "./runtime.ts";
 import type { HttpResponse } from "./transport.ts";
 
@@ -71,8 +78,8 @@ export class Failure extends Error {
 
   /** Whether a check has failed, or the id was aborted. That is the outcome of the id, so it holds for all copies. */
   get isConflict(): boolean {
-    const { problem } = this.details;
-    return problem?.code === "conflict" || problem?.code === "precondition_failed";
+    const code = this.details.problem?.code;
+    return code === "conflict" || code === "precondition_failed" || code === "lock_lost";
   }
 
   /** `isUnsent` says that the transport has sent no byte of the request. */
@@ -122,6 +129,7 @@ export class Failure extends Error {
   /** Returns the error of a call that has changed nothing. */
   toError(message: string = this.message): TranDBError {
     const { problem, isTransient } = this.details;
+    if (problem?.code === "lock_lost") return new LeaseEndedError(`${message}.`, this.details);
     if (this.isConflict && problem?.reason !== "session_required") {
       return new ConflictError(`${message}.`, this.details);
     }

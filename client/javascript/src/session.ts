@@ -1,6 +1,7 @@
 import { type CallOptions, checkFields, checkHandle, checkPrefix, signalOf, toTtl } from "./arguments.ts";
 import type { Context } from "./context.ts";
 import { TranDBError, UnknownOutcomeError } from "./errors.ts";
+import { Guard } from "./guard.ts";
 import { Lease } from "./lease.ts";
 import { readJson, readNothing } from "./response.ts";
 import { moment, onAbort } from "./time.ts";
@@ -72,6 +73,7 @@ export class Session {
   async close(options?: CallOptions): Promise<void> {
     const signal = signalOf(options);
     if (!this.signal.aborted) kept.delete(this);
+    Guard.leaveSession(this);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({ signal }, async () => {
@@ -87,6 +89,7 @@ export class Session {
 
   /** Closes the session. It throws a `LeaseEndedError` if one with `keepAlive` was lost before, or may have been. */
   async [Symbol.asyncDispose](): Promise<void> {
+    Guard.leaveSession(this);
     // The response to a close does not tell whether the session was alive.
     const wasLost = kept.has(this) && (this.signal.aborted || !await this.renew().catch(() => true));
     if (!wasLost) return await this.close();

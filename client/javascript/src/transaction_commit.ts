@@ -1,7 +1,7 @@
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 
 import { type CallOptions, checkId } from "./arguments.ts";
-import { asInternal, earlierCallError, type WriteOptions } from "./committer.ts";
+import { earlierCallError, type WriteOptions } from "./committer.ts";
 import { ConflictError, type FailedCheck, TranDBError, UnmetConditionError } from "./errors.ts";
 import { type Check, type Committed, emptyCommitted } from "./operations.ts";
 import type { Plan, TransactionState } from "./transaction_state.ts";
@@ -17,7 +17,7 @@ export async function commitState(client: Writer, state: TransactionState, optio
   });
   if (writes.length + conditions.length === 0 && reads.length <= 1 && id === undefined) return emptyCommitted(id);
   try {
-    const committed = await client.commit({ checks: reads.concat(conditions), writes }, asInternal(options));
+    const committed = await client.commit({ checks: reads.concat(conditions), writes }, options);
     state.completeResults(committed);
     return committed;
   } catch (error) {

@@ -1,6 +1,6 @@
 // Warnings of programs that are probably wrong.
 
-type Kind = "rounded ttl" | "invalid text" | "bound of zero" | "write beside transaction" | "dropped transaction";
+type Kind = "rounded ttl" | "invalid text" | "dropped transaction";
 
 const warned = new Set<Kind>();
 

@@ -41,7 +41,9 @@ export class Change {
   readonly version: string | undefined;
   /** The size of a put's value in bytes. */
   readonly size: number | undefined;
-  /** The value of a put, unless it exceeds 64 KiB. */
+  /** Whether the change is a put of more than 64 KiB. `value` and `text` then throw the code `value_omitted`. */
+  readonly isValueOmitted: boolean;
+  /** The value of a put. See `isValueOmitted`. */
   readonly value: Uint8Array | undefined;
 
   constructor(row: ChangeRow) {
@@ -50,12 +52,21 @@ export class Change {
     this.version = row.version ?? undefined;
     this.size = row.size;
     this.value = valueOfRow(row);
+    this.isValueOmitted = row.op === "put" && !this.value;
+    // Not enumerable, so that logging and spreading do not throw.
+    if (this.isValueOmitted) Object.defineProperty(this, "value", { enumerable: false, get: () => throwOmitted(row) });
   }
 
   /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */
   get text(): string | undefined {
     return this.value && textOf(this.key, this.value);
   }
+}
+
+function throwOmitted({ key, size }: ChangeRow): never {
+  const message = `The watch omits the value of ${JSON.stringify(key)}, which has ${size} bytes. Read the key with ` +
+    "client.get if change.isValueOmitted is true.";
+  throw new TranDBError(message, { code: "value_omitted" });
 }
 
 /** The keys of a watch. */

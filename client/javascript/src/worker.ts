@@ -2,6 +2,7 @@
 
 import { checkCount, checkFields } from "./arguments.ts";
 import type { Context } from "./context.ts";
+import { Guard } from "./guard.ts";
 import { onAbort, sleep } from "./time.ts";
 import type { Transaction } from "./transaction.ts";
 
@@ -40,11 +41,12 @@ export class Worker {
     context.closing.throwIfAborted();
     context.workers.add(this);
     this.#context = context;
-    this.#ended = run(this.#stopping.signal, this.#stopped.signal, (error) => {
+    const fail: Fail = (error) => {
       console.warn(`trandb: a worker has stopped: ${error}`);
       this.#error = error;
       void this.stop();
-    }).then(() => true);
+    };
+    this.#ended = Guard.outside(() => run(this.#stopping.signal, this.#stopped.signal, fail)).then(() => true);
   }
 
   /** Waits until the worker has stopped. Rejects with the code `wrong_database` if that has stopped it. */

@@ -11,15 +11,14 @@ import {
   type Value,
 } from "./arguments.ts";
 import { encodeUtf8Pooled } from "./bytes.ts";
-import { type Committer, ignoreLostResult, type Outcome, type WriteOptions } from "./committer.ts";
+import { type Committer, ignoreLostResult, type Inspection, type Outcome, type WriteOptions } from "./committer.ts";
 import type { Entry } from "./entry.ts";
-import { ConflictError, InvalidArgumentError, onCode, ResultLostError } from "./errors.ts";
+import { ConflictError, InvalidArgumentError, onCode, ResultLostError, TranDBError } from "./errors.ts";
 import { toJson } from "./json.ts";
 import type { KeyWrite } from "./key_route.ts";
 import type { Committed, Lifetime, Operations, PutLifetime } from "./operations.ts";
 import { type Bounds, type Selection, toDeletedRange } from "./range.ts";
-import { Reader } from "./reader.ts";
-import type { Sender } from "./sender.ts";
+import { Reader, type ReadSender } from "./reader.ts";
 
 /** Keys with their values: a `Map`, a list of pairs, or an object. */
 export type KeyValues = Iterable<readonly [string, Value]> | Readonly<Record<string, Value>>;
@@ -44,15 +43,18 @@ const UPDATE_FIELDS = [...CONDITIONAL_FIELDS, "ttl", "session"];
 const PUT_FIELDS = [...UPDATE_FIELDS, "keepTtl"];
 const PUT_MANY_FIELDS = ["ttl", "keepTtl", "session", "id", "signal"];
 const DELETED_PAGE_KEYS = 1000;
+const DELETION_PASSES_MAX = 5;
 const OPERATIONS_MAX = 1024;
 const TRANSACTION_BYTES_MAX = 16 * 1024 * 1024;
 
 /** The reads and writes of a client, on which its transactions and locks build. */
-export abstract class Writer extends Reader {
+export class Writer extends Reader {
   readonly #committer: Committer;
+  readonly #inspect: Inspection;
 
-  protected constructor(sender: Sender, committer: Committer) {
+  constructor(sender: ReadSender, committer: Committer, inspect: Inspection = () => []) {
     super(sender);
+    this.#inspect = inspect;
     this.#committer = committer;
   }
 
@@ -138,37 +140,47 @@ export abstract class Writer extends Reader {
   }
 
   /**
-   * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
-   * page by page: an error then concerns only its page, and another call deletes the rest.
+   * Deletes the keys of a range, and returns their number. The whole range was empty at some moment of the call.
+   *
+   * Up to 10,000 keys go in one transaction. A larger range first shrinks page by page: an error then concerns only its
+   * page, and another call deletes the rest. If writers keep the range that large, the code is `range_not_empty`.
    */
   async deleteRange(selection: Selection, options: DeleteRangeOptions = {}, ...rest: never[]): Promise<number> {
     const { all, signal } = checkFields(options, ["all", "signal"], rest);
     const range = toDeletedRange(selection, all);
-    const deletePart = async (part: Bounds) => {
-      const committed = await this.commit({ writes: [{ op: "delete", ...range, ...part }] }, { signal });
-      return required(committed, committed.deleted.at(0));
-    };
-    const whole = await deletePart({}).catch(onCode("transaction_too_large", undefined));
-    if (whole !== undefined) return whole;
     let deleted = 0;
     let lost: ResultLostError | undefined;
-    let after: string | undefined;
-    do {
-      const last = (await this.keyPage(range, { after, limit: DELETED_PAGE_KEYS, signal })).next ?? undefined;
-      deleted += await deletePart({ ...(after && { after }), ...(last && { last }) }).catch((error) => {
-        ignoreLostResult(error);
+    const deletePart = async (part: Bounds) => {
+      try {
+        const committed = await this.commit({ writes: [{ op: "delete", ...range, ...part }] }, { signal });
+        deleted += required(committed, committed.deleted.at(0));
+      } catch (error) {
+        if (!(error instanceof ResultLostError)) return onCode("transaction_too_large", false)(error);
         lost = error;
-        return 0;
-      });
-      after = last;
-    } while (after !== undefined);
+      }
+      return true;
+    };
+    // A key can move behind the pages, so only a deletion of the whole range ends the call.
+    for (let passes = 0; !await deletePart({}); passes++) {
+      if (passes === DELETION_PASSES_MAX) {
+        const message = `Writers refill the range faster than its deletion, which has removed ${deleted} keys. ` +
+          "Stop the writers, and call again.";
+        throw new TranDBError(message, { code: "range_not_empty" });
+      }
+      let after: string | undefined;
+      do {
+        const { next } = await this.keyPage(range, { after, limit: DELETED_PAGE_KEYS, consistent: false, signal });
+        if (next) await deletePart({ ...(after && { after }), last: next });
+        after = next ?? undefined;
+      } while (after);
+    }
     if (lost) throw lost;
     return deleted;
   }
 
   /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */
   async commit(operations: Operations, options: WriteOptions = {}, ...rest: never[]): Promise<Committed> {
-    return await this.#committer.commit(operations, checkFields(options, ["id", "signal"], rest));
+    return await this.#committer.commit(operations, checkFields(options, ["id", "signal"], rest), this.#inspect);
   }
 
   /** Returns the outcome of the write `id`, or `null` if the server does not know it. It may then still arrive. */
@@ -192,7 +204,7 @@ export abstract class Writer extends Reader {
     checkKey(write.key);
     const checks = ifVersion === undefined ? [] : [{ key: write.key, version: ifVersion }];
     const complete = ttl === undefined && session === undefined ? write : { ttl, session, ...write };
-    return this.#committer.commit({ checks, writes: [complete] }, options, complete);
+    return this.#committer.commit({ checks, writes: [complete] }, options, this.#inspect, complete);
   }
 
   #changeExpiry(write: KeyWrite, options: ConditionalOptions, rest: never[]): Promise<boolean> {

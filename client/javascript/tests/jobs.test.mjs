@@ -196,9 +196,10 @@ test("a scan reads no delayed job", async (t) => {
 });
 
 test("a long job renews its lease", async (t) => {
-  const { client, queue } = await startQuietly(t);
+  const { client, url, queue } = await startQuietly(t);
   await queue.push(1);
-  const stored = async () => Object.values(await values(client, JOBS))[0];
+  const observer = open(t, url);
+  const stored = async () => Object.values(await values(observer, JOBS))[0];
   queue.work(async (tx, job) => {
     const leased = await stored();
     queue.work((tx, _) => tx.put("stolen", ""));
@@ -211,13 +212,13 @@ test("a long job renews its lease", async (t) => {
 
 for (const job of [1, "bad"]) {
   test(`a worker that has lost the job ${job} to a wrong clock writes nothing`, async (t) => {
-    const { client, queue } = await startQuietly(t);
+    const { client, url, queue } = await startQuietly(t);
     const clock = stopClock(t);
     await queue.push(job);
     const worker = queue.work(async (tx, _) => {
       clock.ms += 365 * 86_400_000;
       queue.work((tx, _) => tx.add(`done/${job}`));
-      await drained(queue);
+      await drained(open(t, url).queue("q"));
       countJob(tx, job);
     });
     await drained(queue);

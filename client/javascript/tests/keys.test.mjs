@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { Buffer } from "node:buffer";
 import { test } from "node:test";
 import { Client, compareKeys, ConflictError, fencingToken, InvalidArgumentError, newId } from "trandb";
-import { collect, eventually, intercept, putAll, start, textOf, times } from "./support.mjs";
+import { collect, eventually, intercept, problem, putAll, start, textOf, times } from "./support.mjs";
 
 const keysOf = (items) => collect(items, ({ key }) => key);
 
@@ -195,6 +195,30 @@ test("a range beyond one transaction is deleted page by page", async (t) => {
   await client.put("other", "");
   assert.equal(await client.deleteRange("big/"), 11 * 920);
   assert.equal(await client.count(), 1);
+});
+
+test("a deletion of a range finds a key that has moved behind its pages", async (t) => {
+  const server = await start(t);
+  await times(11, (batch) => putAll(server.client, Array.from({ length: 920 }, (_, index) => `big/${batch}/${index}`)));
+  let hasMoved = false;
+  const [options] = intercept(async ({ body }, send) => {
+    if (body?.writes?.[0].after && !hasMoved) {
+      hasMoved = true;
+      await server.client.transaction((tx) => (tx.delete("big/9/0"), tx.put("big/", "")));
+    }
+    return send();
+  });
+  assert.equal(await server.connect(options).deleteRange("big/"), 11 * 920);
+  assert.deepEqual([hasMoved, await server.client.count()], [true, 0]);
+});
+
+test("a deletion of a range fails if the range stays too large", async (t) => {
+  const [options, requests] = intercept(({ body }, send) =>
+    body?.writes ? problem(413, "transaction_too_large") : send()
+  );
+  const { client } = await start(t, { client: options });
+  await assert.rejects(client.deleteRange("big/"), { code: "range_not_empty" });
+  assert.equal(requests.filter(({ body }) => body?.writes).length, 6);
 });
 
 test("a snapshot shows one moment, and its watch follows", async (t) => {

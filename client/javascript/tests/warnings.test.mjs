@@ -6,14 +6,16 @@ import { test } from "node:test";
 import { PATIENT, run, start } from "./support.mjs";
 
 /** Runs `code` with a `client` in Node, and returns its lines of output. They include the warnings. */
-async function linesOf(t, code, command = [process.execPath, "--expose-gc", "--input-type=module", "--eval"]) {
+async function linesOf(t, code) {
   const { url } = await start(t);
   const program = `
     import { Client } from "./dist/index.js";
     console.warn = console.log;
     const client = new Client("${url}", ${JSON.stringify(PATIENT)});
     ${code}`;
-  return (await run(command[0], [...command.slice(1), program])).split("\n").filter(Boolean);
+  return (await run(process.execPath, ["--expose-gc", "--input-type=module", "--eval", program])).split("\n").filter(
+    Boolean,
+  );
 }
 
 test("a dropped transaction with writes causes a warning", async (t) => {
@@ -41,36 +43,6 @@ test("a dropped transaction with writes causes a warning", async (t) => {
     assert.equal(lines.length, 2, wrong);
     assert.match(lines[place], /dropped with its write of .*"lost"/);
   }
-});
-
-test("a write on the client inside its transaction's function causes a warning", async (t) => {
-  const right = `
-    let resume;
-    const waiting = client.transaction(async (tx) => (await new Promise((next) => resume = next), tx.add("a")));
-    await client.put("beside", "");
-    await client.transaction(async (tx) => tx.put("copy", (await client.getMany(["a", "beside"]))[1].text));
-    await client.transaction(() => client.withLock("lock", () => {}));
-    resume();
-    await waiting;`;
-  const afterRead = 'await client.transaction(async (tx) => (await tx.get("a"), await client.putJson("inside", 1)));';
-  for (
-    const [wrong, command] of [
-      ['await client.transaction(() => client.add("inside"));'],
-      [afterRead],
-      [afterRead, ["deno", "eval", "--quiet"]],
-    ]
-  ) assert.match((await linesOf(t, right + wrong, command)).join("\n"), /^.*writes "inside" through the client.*$/);
-});
-
-test("a bound of zero beside a subtraction causes a warning in commit", async (t) => {
-  const code = `
-    const commit = (key, atLeast, number) =>
-      client.commit({ checks: [{ key, atLeast }], writes: [{ op: "add", key, number }] });
-    await commit("right", 0, 5);
-    await commit("right", 5, -5);
-    await client.transaction((tx) => (tx.add("overdraft", -5), tx.requireAtLeast("overdraft", -5)));
-    await commit("stock", 0n, -5);`;
-  assert.match((await linesOf(t, code)).join("\n"), /^.*"stock" before its writes.*atLeast: 5\.$/);
 });
 
 test("text that has lost bytes causes a warning", async (t) => {

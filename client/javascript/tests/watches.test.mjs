@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { inspect } from "node:util";
 import { UnavailableError } from "trandb";
 import { collect, eventually, intercept, open, putAll, start, startProxy, stopTime } from "./support.mjs";
 
@@ -25,18 +26,45 @@ test("a watch has each transaction as one event", async (t) => {
   const [watch, ofKey] = [await client.watch("a+&/"), await client.watchKey("a+&/1")];
   const begin = watch.cursor;
   await putAll(client, ["a+&/1", "a+&/10", "other"], "é\n\n");
-  await client.put("a+&/big", "x".repeat(70_000));
   await client.delete("a+&/10");
   await client.setTtl("a+&/1", 1);
   const expected = [
     ["changes", "put a+&/1 é\n\n", "put a+&/10 é\n\n"],
-    ["changes", "put a+&/big undefined"],
     ["changes", "delete a+&/10 undefined"],
     ["changes", "expire a+&/1 undefined"],
   ];
-  assert.deepEqual(await take(watch, 4), expected);
-  assert.deepEqual(await take(ofKey, 2), [expected[0].slice(0, 2), expected[3]]);
-  assert.deepEqual(await take(await client.watch("a+&/", { after: begin, initial: true }), 4), expected);
+  assert.deepEqual(await take(watch, 3), expected);
+  assert.deepEqual(await take(ofKey, 2), [expected[0].slice(0, 2), expected[2]]);
+  assert.deepEqual(await take(await client.watch("a+&/", { after: begin, initial: true }), 3), expected);
+});
+
+test("a large value is never presented as a missing one", async (t) => {
+  const { client } = await start(t);
+  const large = "x".repeat(70_000);
+  const watch = await client.watch();
+  await client.putMany({ empty: "", large });
+  await client.delete("empty");
+  const initial = await client.watch("large", { initial: true });
+  const next = async (watch) => (await watch.next()).value.changes;
+  const [[empty, put], [deleted], , [present]] = [
+    await next(watch),
+    await next(watch),
+    await next(initial),
+    await next(initial),
+  ];
+  assert.deepEqual([empty, put, deleted, present].map((change) => change.isValueOmitted), [false, true, false, true]);
+  assert.deepEqual([{ ...empty }.value, deleted.value], [new Uint8Array(), undefined]);
+  for (const change of [put, present]) {
+    for (const name of ["value", "text"]) {
+      assert.throws(() => change[name], { code: "value_omitted", message: /client\.get/ });
+    }
+    for (const text of [inspect(change), JSON.stringify({ ...change })]) assert.match(text, /isValueOmitted"?: ?true/);
+  }
+  const observed = client.election("leader").observe();
+  await observed.next();
+  await client.election("leader").campaign(large);
+  assert.equal((await observed.next()).value.text, large);
+  await observed.return();
 });
 
 test("a watch outlasts an outage, and resumes at another endpoint", async (t) => {

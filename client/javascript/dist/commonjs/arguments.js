@@ -8,18 +8,7 @@ const VALUE_BYTES_MAX = 4 * 1024 * 1024;
 const TTL_MAX = 2 ** 32 - 1;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** The type of the options that no other check covers. The string "false" must not count as true. */ const OPTION_TYPES = new Map([
-  ...[
-    "all",
-    "bigint",
-    "consistent",
-    "exists",
-    "initial",
-    "keepAlive",
-    "keepTtl",
-    "mayResend",
-    "reload",
-    "reverse"
-  ].map((name)=>[
+  ..."all bigint consistent exists guard initial keepAlive keepTtl mayResend reload reverse".split(" ").map((name)=>[
       name,
       "boolean"
     ]),

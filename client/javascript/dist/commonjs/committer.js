@@ -7,19 +7,12 @@ const { Acknowledgements, toMembers } = require("./acknowledgements.js");
 const { checkId, toBytes } = require("./arguments.js");
 const { newId } = require("./bytes.js");
 const { onCode, ResultLostError, TranDBError, UnavailableError, UnknownOutcomeError } = require("./errors.js");
+const { Guard } = require("./guard.js");
 const { toKeyRoute } = require("./key_route.js");
-const { encodeOperations, readCommitted, warnOfZeroBound } = require("./operations.js");
+const { encodeOperations, readCommitted } = require("./operations.js");
 const { isRemembered, mayRepeat, UnsettledWrites } = require("./outcome_ages.js");
 const { Failure, readJson, RECEIPT_HEADER } = require("./response.js");
 const { moment } = require("./time.js");
-const { TransactionFunctions } = require("./transaction_functions.js");
-const IS_INTERNAL = Symbol("is internal");
-/** Marks the options of a write that a transaction or a lock has composed. Such a write causes no warning. */ function asInternal(options) {
-  return {
-    ...options,
-    [IS_INTERNAL]: true
-  };
-}
 const SERVER_TIMEOUT_MS_MAX = 60_000;
 const RESOLVE_TIMEOUT_MS_MIN = 5000;
 /** The statuses with which a transaction has run and failed. */ const RUN_STATUSES = [
@@ -28,7 +21,6 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   422
 ];
 /** The writes of a client. */ class Committer {
-  functions = new TransactionFunctions();
   #sender;
   #acknowledgements;
   #unsettled = new UnsettledWrites();
@@ -38,22 +30,18 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     this.#acknowledgements = new Acknowledgements(sender);
     this.#takesKeyRoutes = sender.router.transport.takesKeyRoutes ?? false;
   }
-  /** `single` is the only write of `operations`, if the caller has written one key. */ async commit(operations, options, single) {
-    const { id, signal } = options;
+  /** `single` is the only write of `operations`, if the caller has written one key. */ async commit(operations, options, inspect, single) {
     const encoded = {
       ...encodeOperations(operations),
       valueBytes: single && "value" in single ? toBytes(single.value).length : undefined,
       route: single && this.#takesKeyRoutes && !operations.checks?.length ? toKeyRoute(single) : undefined
     };
-    if (encoded.hasWrites && !(IS_INTERNAL in options)) {
-      this.functions.inspectWrite(encoded.home);
-      warnOfZeroBound(operations);
-    }
-    if (id !== undefined) return await this.#commitAs(checkId(id), encoded, signal);
-    if (!encoded.hasWrites) return await this.#read(encoded, signal);
-    return await this.#sender.admit({
-      signal
-    }, ()=>this.#write(encoded, undefined, signal));
+    const guards = inspect(operations);
+    if (guards.length === 0 || !encoded.hasWrites) return await this.#send(encoded, options);
+    return await Guard.write(guards, (headers)=>this.#send({
+        ...encoded,
+        headers
+      }, options));
   }
   /** Returns `null` if the server does not know the write. */ outcome(id, signal) {
     const call = {
@@ -72,6 +60,13 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
   }
   /** Sends the remaining acknowledgements. */ close() {
     return this.#acknowledgements.close();
+  }
+  #send(operations, { id, signal }) {
+    if (id !== undefined) return this.#commitAs(checkId(id), operations, signal);
+    if (!operations.hasWrites) return this.#read(operations, signal);
+    return this.#sender.admit({
+      signal
+    }, ()=>this.#write(operations, undefined, signal));
   }
   async #commitAs(id, operations, signal) {
     let wasAdmitted = false;
@@ -115,10 +110,11 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     const timeoutMs = Math.min(Math.ceil(0.9 * Math.min(callMs, attemptTimeoutMs)), SERVER_TIMEOUT_MS_MAX);
     const body = `{${members}${operations.members},"timeout_ms":${timeoutMs}}`;
     const read = (response)=>readCommitted(response, operations);
-    const { home: key, targetOf, valueBytes } = operations;
+    const { home: key, targetOf, valueBytes, headers } = operations;
     const request = {
       method: "POST",
       path: "/transactions",
+      headers,
       body,
       valueBytes
     };
@@ -137,11 +133,11 @@ const RESOLVE_TIMEOUT_MS_MIN = 5000;
     const earlier = ownId && this.#unsettled.firstSent(ownId);
     if (earlier && !mayRepeat(earlier)) throw unknownError("It is too late to send the write again", id, earlier);
     const firstSent = earlier || moment();
-    const { home: key, targetOf, route } = operations;
+    const { home: key, targetOf, route, headers } = operations;
     const toTransaction = (batch)=>this.#call(operations, `"id":"${id}",${toMembers(batch)},`, signal, firstSent);
     const batch = route ? [] : this.#acknowledgements.take();
     let call = route ? {
-      ...route(id),
+      ...route(id, headers),
       key,
       signal,
       firstSent,
@@ -262,7 +258,6 @@ function readOutcome(response) {
   if (!(error instanceof ResultLostError)) throw error;
   return undefined;
 }
-exports.asInternal = asInternal;
 exports.Committer = Committer;
 exports.earlierCallError = earlierCallError;
 exports.ignoreLostResult = ignoreLostResult;

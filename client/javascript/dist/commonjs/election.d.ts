@@ -14,7 +14,7 @@ export declare class Election {
     readonly key: string;
     /** Use `client.election`. */
     constructor(context: Context, key: string);
-    /** Waits until the caller is the leader, and publishes `value`. */
+    /** Waits until the caller is the leader, and publishes `value`. It guards writes as `client.lock` does. */
     campaign(value: Value, options?: CampaignOptions, ...rest: never[]): Promise<Lock>;
     /** Like `campaign`, but returns `null` if there is a leader. */
     tryCampaign(value: Value, options?: CampaignOptions, ...rest: never[]): Promise<Lock | null>;

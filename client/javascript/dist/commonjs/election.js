@@ -7,6 +7,7 @@ const { childController, sleep } = require("./time.js");
 const CAMPAIGN_FIELDS = [
   "ttl",
   "session",
+  "guard",
   "signal"
 ];
 /** The delay after an observer's failed read. */ const RETRY_DELAY_MS = 100;
@@ -21,11 +22,11 @@ class Election {
     this.key = checkKey(key);
     this.#context = context;
   }
-  /** Waits until the caller is the leader, and publishes `value`. */ async campaign(value, options = {}, ...rest) {
-    return await Lock.acquire(this.#context, this.key, toLockOptions(value, options, rest));
+  /** Waits until the caller is the leader, and publishes `value`. It guards writes as `client.lock` does. */ campaign(value, options = {}, ...rest) {
+    return Lock.guardAwaiter(()=>Lock.acquire(this.#context, this.key, toLockOptions(value, options, rest)));
   }
-  /** Like `campaign`, but returns `null` if there is a leader. */ async tryCampaign(value, options = {}, ...rest) {
-    return await Lock.tryAcquire(this.#context, this.key, toLockOptions(value, options, rest));
+  /** Like `campaign`, but returns `null` if there is a leader. */ tryCampaign(value, options = {}, ...rest) {
+    return Lock.guardAwaiter(()=>Lock.tryAcquire(this.#context, this.key, toLockOptions(value, options, rest)));
   }
   /** Returns the leader's value and fencing token, or `null` without a leader. */ async leader(options, ...rest) {
     return await this.#context.client.get(this.key, options, ...rest);

@@ -51,7 +51,11 @@
     this.id = id;
   }
 }
-/** A session, a lock or a leadership has ended, or may have. It undoes no write of its holder. */ class LeaseEndedError extends TranDBError {
+/**
+ * A session, a lock or a leadership has ended, or may have. It undoes no earlier write of its holder. With the code
+ * `lock_lost`, the server has refused a write in the scope of a lost lock.
+ */
+class LeaseEndedError extends TranDBError {
   name = "LeaseEndedError";
 }
 /** Returns whether no endpoint has the client's database. */ function isWrongDatabase(error) {

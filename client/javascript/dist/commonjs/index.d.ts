@@ -18,7 +18,7 @@ export type { Lock, LockOptions } from "./lock.js";
 export type { Check, Committed, Lifetime, Operations, PutLifetime, Read, SessionLike, Write } from "./operations.js";
 export { type Bounds, compareKeys, type KeyRange, type Page, type Selection, type VersionedRange } from "./range.js";
 export type { RateLimit, RateLimitOptions } from "./rate_limit.js";
-export type { ConsistencyOptions, FolderPage, IterationOptions, KeyPage, PageOptions, Reader } from "./reader.js";
+export type { ConsistencyOptions, FolderPage, IterationOptions, KeyPage, LoopOptions, PageOptions, Reader, } from "./reader.js";
 export type { Session, SessionOptions } from "./session.js";
 export type { ClientOptions, Fetch, TlsOptions } from "./settings.js";
 export type { Snapshot, SnapshotOptions } from "./snapshot.js";

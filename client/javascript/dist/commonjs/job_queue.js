@@ -47,12 +47,16 @@ const DELAY_MS_MAX = 1000 * (2 ** 32 - 1);
     const worker = new QueueWorker(this.#context, this.#prefix, handler, checkCount("attempts", attempts, 1, 100));
     return new Worker(this.#context, (...controls)=>worker.run(concurrency, ...controls));
   }
-  /** Counts the jobs that are delayed, due or running. */ count() {
-    return this.#context.client.count(`${this.#prefix}jobs/`);
+  /** Counts the jobs that are delayed, due or running. The count may miss or repeat a job that moves meanwhile. */ count() {
+    return this.#context.client.count(`${this.#prefix}jobs/`, {
+      consistent: false
+    });
   }
   /** Iterates over the dead letters, oldest first. */ async *deadLetters() {
     const dead = `${this.#prefix}dead/`;
-    for await (const { key, value } of this.#context.client.entries(dead)){
+    for await (const { key, value } of this.#context.client.entries(dead, {
+      consistent: false
+    })){
       yield parseDeadLetter(key.slice(dead.length), value);
     }
   }

@@ -21,11 +21,12 @@ const { Failure, readVersion, RECEIPT_HEADER } = require("./response.js");
   const ttl = "ttl" in write && write.ttl !== undefined && {
     ttl: String(toTtl(write.ttl))
   };
-  return request && ((id)=>({
+  return request && ((id, headers)=>({
       ...request,
       headers: {
         "idempotency-key": id,
-        ...ttl
+        ...ttl,
+        ...headers
       },
       read: (response)=>readResult(write, id, response),
       convertProblem

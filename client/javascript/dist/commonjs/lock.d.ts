@@ -10,12 +10,17 @@ export interface LockOptions extends CallOptions {
     readonly session?: Session;
     /** The value of the key, such as the holder's name. It is empty by default. */
     readonly value?: Value;
+    /** Whether the writes in the lock's scope commit only while it is held: `true` by default. */
+    readonly guard?: boolean;
 }
 /**
  * A lock: a key that its holder has created. The client renews it until `release`.
  *
  * A process can pause for longer than any time to live, and then work on beside the next holder. So the resource
- * has to refuse the old holder: call `tx.requireLock` in transactions, and send `fencingToken` to other systems.
+ * has to refuse the old holder. TranDB refuses the client's writes in the lock's scope with a `LeaseEndedError`. Send
+ * `fencingToken` to other systems. In a browser, the scope is the whole client.
+ *
+ * A new value of the key has a new version, so it ends the lock, even if the holder writes it.
  */
 export declare class Lock {
     #private;
@@ -27,8 +32,10 @@ export declare class Lock {
     static tryAcquire(context: Context, key: string, options: LockOptions, isWaiter?: boolean): Promise<Lock | null>;
     /** Use `client.lock`. */
     static acquire(context: Context, key: string, options: LockOptions): Promise<Lock>;
+    /** Acquires a lock, whose scope begins in each task that awaits the result. */
+    static guardAwaiter<T extends Lock | null>(acquire: () => Promise<T>): Promise<T>;
     /** Use `client.withLock`. */
-    static hold<T>(lock: Lock, work: (lock: Lock) => T | Promise<T>): Promise<T>;
+    static hold<T>(acquire: () => Promise<Lock>, work: (lock: Lock) => T | Promise<T>): Promise<T>;
     /** A number of up to 128 bits that is greater than that of every earlier holder. */
     get fencingToken(): bigint;
     /** Aborts with a `LeaseEndedError` once the lock is released or lost, or may have expired. */
@@ -38,6 +45,9 @@ export declare class Lock {
     /**
      * Frees the lock. Returns `false` if it was not held any more. A later holder keeps its lock. After an error the
      * key expires by its `ttl`. Under a session the client repeats the release in the background.
+     *
+     * It first waits for the guarded writes that are under way. After a loss, only the calling function leaves the lock's
+     * scope. The tasks that it has started stay guarded, and so does the function of `withLock`.
      */
     release(options?: CallOptions): Promise<boolean>;
     /** Releases the lock. It throws a `LeaseEndedError` if the lock was lost before, or may have been. */

@@ -6,7 +6,6 @@ const { entryOfRow } = require("./entry.js");
 const { InvalidArgumentError } = require("./errors.js");
 const { pageOfRow } = require("./range.js");
 const { Failure, readJson } = require("./response.js");
-const { warnOnce } = require("./warnings.js");
 const encodeKey = (key)=>JSON.stringify(checkKey(key));
 /** The name of each field in JSON, and the function that checks and encodes it. The server checks their combinations. */ const FIELDS = {
   op: [
@@ -172,12 +171,13 @@ function blamedTarget(lists, problem) {
     ][0]
   } : undefined;
 }
-/** Warns of "at least 0" beside a subtraction from the same key. The check sees the value before the subtraction. */ function warnOfZeroBound({ checks = [], writes = [] }) {
+/** Refuses "at least 0" as the only check of a key that the commit subtracts from. It sees the key before that. */ function checkZeroBounds({ checks = [], writes = [] }) {
   for (const check of checks){
     if (!("atLeast" in check) || Number(check.atLeast) !== 0) continue;
     const write = writes.find((write)=>write.op === "add" && write.key === check.key);
     if (!write || !("number" in write) || write.number >= 0) continue;
-    warnOnce("bound of zero", `the checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` + `Check atLeast: ${-write.number}.`);
+    if (checks.some((other)=>other !== check && "key" in other && other.key === check.key)) continue;
+    throw new InvalidArgumentError(`The checks of commit see ${JSON.stringify(check.key)} before its writes, so atLeast: 0 lets it fall below 0. ` + `Nothing was written. Check atLeast: ${-write.number}, or call tx.requireAtLeast in a transaction.`);
   }
 }
 function encodeRows(rows, names) {
@@ -244,6 +244,6 @@ function readCommitted(response, { readCount }) {
 }
 exports.sessionId = sessionId;
 exports.encodeOperations = encodeOperations;
-exports.warnOfZeroBound = warnOfZeroBound;
+exports.checkZeroBounds = checkZeroBounds;
 exports.emptyCommitted = emptyCommitted;
 exports.readCommitted = readCommitted;

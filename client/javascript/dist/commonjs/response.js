@@ -4,7 +4,7 @@
 // An error is TranDB's if it is a problem with the response's status, a code and an outcome. A success is TranDB's if
 // it has the form that its request expects. Any other response proves nothing, and counts against its endpoint.
 const { decodeUtf8 } = require("./bytes.js");
-const { ConflictError, TranDBError, UnavailableError } = require("./errors.js");
+const { ConflictError, LeaseEndedError, TranDBError, UnavailableError } = require("./errors.js");
 const { describeNetworkError, isCertificateFailure, isConnectFailure } = require("./runtime.js");
 const RECEIPT_HEADER = "trandb-receipt";
 /** The statuses of proxies whose backend is down or overloaded. */ const TRANSIENT_STATUSES = [
@@ -53,8 +53,8 @@ const OUTCOMES = [
     return !this.blamesEndpoint && !this.details.isTransient;
   }
   /** Whether a check has failed, or the id was aborted. That is the outcome of the id, so it holds for all copies. */ get isConflict() {
-    const { problem } = this.details;
-    return problem?.code === "conflict" || problem?.code === "precondition_failed";
+    const code = this.details.problem?.code;
+    return code === "conflict" || code === "precondition_failed" || code === "lock_lost";
   }
   /** `isUnsent` says that the transport has sent no byte of the request. */ static unanswered(message, isUnsent = false) {
     return new Failure(message, {
@@ -109,6 +109,7 @@ const OUTCOMES = [
   }
   /** Returns the error of a call that has changed nothing. */ toError(message = this.message) {
     const { problem, isTransient } = this.details;
+    if (problem?.code === "lock_lost") return new LeaseEndedError(`${message}.`, this.details);
     if (this.isConflict && problem?.reason !== "session_required") {
       return new ConflictError(`${message}.`, this.details);
     }

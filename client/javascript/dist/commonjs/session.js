@@ -2,6 +2,7 @@
 var _computedKey;
 const { checkFields, checkHandle, checkPrefix, signalOf, toTtl } = require("./arguments.js");
 const { TranDBError, UnknownOutcomeError } = require("./errors.js");
+const { Guard } = require("./guard.js");
 const { Lease } = require("./lease.js");
 const { readJson, readNothing } = require("./response.js");
 const { moment, onAbort } = require("./time.js");
@@ -59,6 +60,7 @@ _computedKey = Symbol.asyncDispose;
   async close(options) {
     const signal = signalOf(options);
     if (!this.signal.aborted) kept.delete(this);
+    Guard.leaveSession(this);
     this.#lease.end("was closed");
     const { sender } = this.#context;
     await sender.admit({
@@ -80,6 +82,7 @@ _computedKey = Symbol.asyncDispose;
     });
   }
   /** Closes the session. It throws a `LeaseEndedError` if one with `keepAlive` was lost before, or may have been. */ async [_computedKey]() {
+    Guard.leaveSession(this);
     // The response to a close does not tell whether the session was alive.
     const wasLost = kept.has(this) && (this.signal.aborted || !await this.renew().catch(()=>true));
     if (!wasLost) return await this.close();

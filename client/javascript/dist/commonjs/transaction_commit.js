@@ -1,7 +1,7 @@
 "use strict"; // Generated from ../src by `just _javascript-client`. Do not edit.
 // The commit of a transaction's state, and the difference between a lost race and a failure of its own steps.
 const { checkId } = require("./arguments.js");
-const { asInternal, earlierCallError } = require("./committer.js");
+const { earlierCallError } = require("./committer.js");
 const { ConflictError, TranDBError, UnmetConditionError } = require("./errors.js");
 const { emptyCommitted } = require("./operations.js");
 /** Commits. A `ConflictError` that is no `UnmetConditionError` means that another run may succeed. */ async function commitState(client, state, options) {
@@ -20,7 +20,7 @@ const { emptyCommitted } = require("./operations.js");
     const committed = await client.commit({
       checks: reads.concat(conditions),
       writes
-    }, asInternal(options));
+    }, options);
     state.completeResults(committed);
     return committed;
   } catch (error) {

@@ -1,9 +1,5 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
-/** The transaction functions that one client is running. */
-export declare class TransactionFunctions {
-    #private;
-    /** Runs `work`. The name of this method marks the stack traces of its calls. */
-    runTransactionFunction<A, T>(work: (tx: A) => T | Promise<T>, tx: A): Promise<T>;
-    /** Warns if the caller is such a function. Call it before the write's first `await`. */
-    inspectWrite(key: string): void;
-}
+/** Runs the function of a transaction. A refused call fails the function, even if the function catches the error. */
+export declare function runFunction<T>(owner: object, work: () => T | Promise<T>): Promise<T>;
+/** Throws if the caller is the function of a transaction of this client. */
+export declare function checkOutsideFunction(owner: object, action: "reads" | "writes" | "begins a transaction"): void;

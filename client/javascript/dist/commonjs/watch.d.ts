@@ -36,7 +36,9 @@ export declare class Change {
     readonly version: string | undefined;
     /** The size of a put's value in bytes. */
     readonly size: number | undefined;
-    /** The value of a put, unless it exceeds 64 KiB. */
+    /** Whether the change is a put of more than 64 KiB. `value` and `text` then throw the code `value_omitted`. */
+    readonly isValueOmitted: boolean;
+    /** The value of a put. See `isValueOmitted`. */
     readonly value: Uint8Array | undefined;
     constructor(row: ChangeRow);
     /** The `value` as UTF-8. Invalid bytes become U+FFFD, with a warning. */

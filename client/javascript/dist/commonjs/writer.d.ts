@@ -1,11 +1,10 @@
 // Generated from ../src by `just _javascript-client`. Do not edit.
 import { type CallOptions, type Integer, type Value } from "./arguments.js";
-import { type Committer, type Outcome, type WriteOptions } from "./committer.js";
+import { type Committer, type Inspection, type Outcome, type WriteOptions } from "./committer.js";
 import type { Entry } from "./entry.js";
 import type { Committed, Lifetime, Operations, PutLifetime } from "./operations.js";
 import { type Selection } from "./range.js";
-import { Reader } from "./reader.js";
-import type { Sender } from "./sender.js";
+import { Reader, type ReadSender } from "./reader.js";
 /** Keys with their values: a `Map`, a list of pairs, or an object. */
 export type KeyValues = Iterable<readonly [string, Value]> | Readonly<Record<string, Value>>;
 /** The options of the write of one key. */
@@ -22,9 +21,9 @@ export interface DeleteRangeOptions extends CallOptions {
     readonly all?: boolean;
 }
 /** The reads and writes of a client, on which its transactions and locks build. */
-export declare abstract class Writer extends Reader {
+export declare class Writer extends Reader {
     #private;
-    protected constructor(sender: Sender, committer: Committer);
+    constructor(sender: ReadSender, committer: Committer, inspect?: Inspection);
     /** Returns the entries of up to 1,024 keys in their order, at one moment. A key without a value yields `null`. */
     getMany(keys: Iterable<string>, options?: CallOptions, ...rest: never[]): Promise<(Entry | null)[]>;
     /** Sets the value of `key`, and returns its new version. */
@@ -48,8 +47,10 @@ export declare abstract class Writer extends Reader {
     /** Like `setTtl`, but removes the expiry. */
     persist(key: string, options?: ConditionalOptions, ...rest: never[]): Promise<boolean>;
     /**
-     * Deletes the keys of a range, and returns their number. Up to 10,000 keys go at one moment. A larger range goes
-     * page by page: an error then concerns only its page, and another call deletes the rest.
+     * Deletes the keys of a range, and returns their number. The whole range was empty at some moment of the call.
+     *
+     * Up to 10,000 keys go in one transaction. A larger range first shrinks page by page: an error then concerns only its
+     * page, and another call deletes the rest. If writers keep the range that large, the code is `range_not_empty`.
      */
     deleteRange(selection: Selection, options?: DeleteRangeOptions, ...rest: never[]): Promise<number>;
     /** Commits checks, reads and writes in one request. A failed check throws a `ConflictError`. */
