@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import contextvars
 import inspect
 import itertools
 import json
@@ -253,7 +254,7 @@ class Operations:
 def kind(error):
     if isinstance(error, trandb.UnknownOutcomeError):
         return "unknown"
-    if isinstance(error, trandb.ConflictError):
+    if isinstance(error, (trandb.ConflictError, trandb.LostError)):
         return "conflict"
     return "failed" if error.retryable else "refused"
 
@@ -281,7 +282,8 @@ def run_blocking(options):
     with ThreadPoolExecutor(max_workers=512) as threads, trandb.Client(**options) as client:
         operations = Operations(client)
         for line in sys.stdin.buffer:
-            threads.submit(finish, serve(operations, line))
+            # A lock must not guard the later requests that its thread serves.
+            threads.submit(contextvars.Context().run, finish, serve(operations, line))
 
 
 async def run_asyncio(options):

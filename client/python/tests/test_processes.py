@@ -153,7 +153,7 @@ def test_a_child_neither_uses_nor_commits_nor_reruns_its_parents_transaction(ser
 def work(tx):
     tx.add("n")
     if not any(tx.get_many(["a", "b"])):
-        db.put("a", "stale")
+        trandb.Client({server.url!r}).put("a", "stale")
         if os.fork():
             os.wait()
         else:
@@ -193,9 +193,9 @@ print(all(os.write(file, b"x") for file in files))
     assert output(program(server, source)) == "True"
 
 
-def test_only_the_parent_warns_of_a_dropped_transaction(server):
+def test_only_the_parent_reports_a_dropped_transaction(server):
     source = "tx = db.begin(); tx.put('k', '')\nif os.fork(): os.wait()"
-    assert program(server, source).communicate(timeout=TIMEOUT)[1].count("writes are lost") == 1
+    assert program(server, source).communicate(timeout=TIMEOUT)[1].count("is lost") == 1
 
 
 def test_greenlets_block_no_signal(server):

@@ -68,10 +68,10 @@ def test_a_signal_ends_the_search_for_an_address(server, monkeypatch):
         db.get("k")
 
 
-def test_a_signal_ends_a_transaction_with_stale_reads(db):
+def test_a_signal_ends_a_transaction_with_stale_reads(db, rival):
     def work(tx):
         if not any(tx.get_many(["a", "b"])):
-            db.put("a", "stale")
+            rival.put("a", "stale")
             signal.raise_signal(signal.SIGALRM)
 
     with interrupted(after=0):

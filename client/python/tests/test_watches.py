@@ -96,3 +96,25 @@ def test_text_is_no_flag(db, server):
             watch("k", initial="false")
     with pytest.raises(TypeError, match="must be a bool"):
         server.reset(reload="false")
+
+
+def test_a_large_value_is_not_a_missing_one(db):
+    large = bytes(64 * 1024 + 1)
+    db.put("present", large)
+    with db.watch(initial=True) as watch:
+        _, present, _ = (watch.next() for _ in range(3))
+        db.put_many({"a": large, "b": large[1:], "c": ""})
+        db.delete("a")
+        changes = [*present.changes, *watch.next().changes, *watch.next().changes]
+    assert [change.value_omitted for change in changes] == [True, True, False, False, False]
+    assert [change.value for change in changes[2:]] == [large[1:], b"", None]
+    for change in changes[:2]:
+        with pytest.raises(trandb.ValueOmittedError, match=r"db\.get"):
+            assert change.value
+
+
+def test_an_observer_gets_the_large_value_of_a_leader(db, rival):
+    with db.election("leader").observe() as leaders:
+        assert leaders.next() is None
+        with rival.election("leader").campaign(large := bytes(70_000)):
+            assert leaders.next().value == large

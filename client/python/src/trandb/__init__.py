@@ -39,6 +39,7 @@ from .errors import (
     UnavailableError,
     UnknownOutcomeError,
     UnmetConditionError,
+    ValueOmittedError,
     WrongDatabaseError,
 )
 
@@ -98,6 +99,7 @@ __all__ = [
     "UnavailableError",
     "UnknownOutcomeError",
     "UnmetConditionError",
+    "ValueOmittedError",
     "Watch",
     "Worker",
     "Write",

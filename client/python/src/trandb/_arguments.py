@@ -1,12 +1,10 @@
 """Checks and conversions of the caller's arguments."""
 
-import functools
 import inspect
 import json
 import math
 import re
 import warnings
-from collections.abc import Callable
 from datetime import timedelta
 from enum import Enum
 from typing import Protocol, TypeAlias
@@ -49,19 +47,10 @@ Seconds: TypeAlias = float | timedelta
 
 def warn(message: str) -> None:
     """Warns at the line that has called into this package."""
-    prepare_warning(message)()
-
-
-def prepare_warning(message: str) -> Callable[[], None]:
-    """Returns a function that warns later, at the line that has called into this package now."""
-    frame = inspect.currentframe()
+    frame, level = inspect.currentframe(), 1
     while frame and frame.f_back and frame.f_globals.get("__name__", "").startswith("trandb."):
-        frame = frame.f_back
-    if frame is None:
-        return functools.partial(warnings.warn, message)
-    place = frame.f_code.co_filename, frame.f_lineno, frame.f_globals.get("__name__", "<string>")
-    registry = frame.f_globals.setdefault("__warningregistry__", {})
-    return functools.partial(warnings.warn_explicit, message, UserWarning, *place, registry)
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, stacklevel=level)
 
 
 def _encode(text: str, name: str) -> bytes:

@@ -13,15 +13,17 @@ from ._arguments import Seconds
 from ._client import AsyncClient
 from ._clock import now
 from ._election import AsyncElection
+from ._guards import enter_guard
 from ._handover import Undo, collecting
 from ._io.threads import run
 from ._laziness import check_finished
 from ._lease import AsyncHolding, Lease
 from ._lock import AsyncLock
 from ._operations import Check
-from ._reader import AsyncReader, Scan
+from ._reader import AsyncReader
 from ._resource import Resource
 from ._results import Entry
+from ._scan import Scan
 from ._sender import Sender
 from ._session import AsyncSession
 from ._settings import Retries
@@ -222,6 +224,11 @@ class Lock(_Holding):
     __doc__ = AsyncLock.__doc__
     _inner: AsyncLock
 
+    def __init__(self, inner: AsyncLock) -> None:
+        super().__init__(inner)
+        # The acquisition has run in a copy of the caller's context.
+        enter_guard(inner)
+
     renew = _blocking(AsyncLock.renew)
     release = _ending(AsyncLock.release)
     close = _ending(AsyncLock.close)
@@ -259,7 +266,7 @@ class Transaction(_Wrapper, TransactionWrites):
         return self._inner._state()
 
     def rollback(self) -> None:
-        """Ends the transaction without a write. Dropping it has the same effect, but warns of lost writes."""
+        """Ends the transaction without a write. Dropping it instead prints an error if it has writes."""
         self._inner.rollback()
 
 

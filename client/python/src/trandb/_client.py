@@ -11,6 +11,7 @@ from ._clock import Deadline, now
 from ._database import Database
 from ._election import AsyncElection
 from ._endpoints import parse_endpoints
+from ._guards import guarding
 from ._http import Failure, Request, Response, post_json
 from ._io import choose_runtime
 from ._laziness import check_finished
@@ -153,6 +154,9 @@ class AsyncClient(AsyncWriter, Resource):
         After a conflict the function runs again, so it must have no effects outside of its transaction. No run begins
         after `timeout`, which is the client's by default. An exception of the function writes nothing. It is raised,
         unless the function has made several reads that are no longer current: then the function runs again.
+
+        Inside the function and the tasks that it starts, a read or a write through this client raises
+        `InvalidArgumentError`. Use the transaction, or else a second client.
         """
         reruns = Reruns(self, retries, timeout)
         while True:
@@ -224,21 +228,33 @@ class AsyncClient(AsyncWriter, Resource):
         return session
 
     @opening
+    @guarding
     async def lock(
-        self, key: str, *, ttl: Seconds | None = None, session: AnySession | None = None, wait: Seconds | None = None
+        self,
+        key: str,
+        *,
+        ttl: Seconds | None = None,
+        session: AnySession | None = None,
+        wait: Seconds | None = None,
+        guard: bool = True,
     ) -> AsyncLock:
         """Waits until the caller holds the lock `key`. After `wait` it raises `NotAcquiredError`.
 
         The lock ends `ttl` after its last renewal, 30 s by default, or else with `session`. It is not reentrant, and
         waiters succeed in no particular order.
-        """
-        return await Claim(self, check_key(key), b"", lock_ttl(ttl, session), session).acquire(to_limit(wait))
 
+        Until the release, the caller's writes through this client commit only while the lock is held. Otherwise they
+        raise `LostError`. `guard=False` turns that off.
+        """
+        claim = Claim(self._internal(), check_key(key), b"", lock_ttl(ttl, session), session, guard)
+        return await claim.acquire(to_limit(wait))
+
+    @guarding
     async def try_lock(
-        self, key: str, *, ttl: Seconds | None = None, session: AnySession | None = None
+        self, key: str, *, ttl: Seconds | None = None, session: AnySession | None = None, guard: bool = True
     ) -> AsyncLock | None:
         """Like `lock`, but returns `None` if the lock is held."""
-        return await Claim(self, check_key(key), b"", lock_ttl(ttl, session), session).try_acquire()
+        return await Claim(self._internal(), check_key(key), b"", lock_ttl(ttl, session), session, guard).try_acquire()
 
     def election(self, key: str) -> AsyncElection:
         """Returns the election that has the key `key`. It sends nothing."""

@@ -1,9 +1,11 @@
 """Leader election: a lock under a session, whose value names the leader."""
 
 from contextlib import suppress
+from dataclasses import replace
 
 from ._arguments import Seconds, Value, check_key, to_bytes, to_limit
 from ._clock import now
+from ._guards import guarding
 from ._key_waiter import KeyWaiter
 from ._lock import AsyncLock, Claim, close_in_background, lock_ttl
 from ._resource import opening
@@ -23,6 +25,7 @@ class AsyncElection:
         self._client, self._key = client, check_key(key)
 
     @opening
+    @guarding
     async def campaign(
         self,
         value: Value,
@@ -30,20 +33,22 @@ class AsyncElection:
         ttl: Seconds | None = None,
         session: AnySession | None = None,
         wait: Seconds | None = None,
+        guard: bool = True,
     ) -> AsyncLock:
         """Waits until the caller is the leader, and publishes `value`. The leadership is a lock, and ends like one.
 
         It lasts as long as `session`, or else has a session of its own with `ttl`, 30 s by default. After `wait`
-        the call raises `NotAcquiredError`.
+        the call raises `NotAcquiredError`. It guards the leader's writes as a lock does, unless `guard` is false.
         """
         data, seconds, deadline = to_bytes(value), lock_ttl(ttl, session), now() + to_limit(wait)
+        claim = Claim(self._client._internal(), self._key, data, seconds, session, guard)
         if session:
-            return await Claim(self._client, self._key, data, seconds, session).acquire(to_limit(wait))
+            return await claim.acquire(to_limit(wait))
         own = await AsyncSession._open(self._client._sender, seconds, keep_alive=True)
         awaited: tuple[type[Exception], ...] = (SessionEndedError,)
         while True:
             try:
-                lock = await Claim(self._client, self._key, data, seconds, own).acquire(max(0, deadline - now()))
+                lock = await replace(claim, session=own).acquire(max(0, deadline - now()))
             except BaseException as error:
                 await close_in_background(own, self._client._sender)
                 if not isinstance(error, awaited):
@@ -63,12 +68,13 @@ class AsyncElection:
                 return await AsyncSession._open(self._client._sender, ttl, keep_alive=True)
         raise NotAcquiredError(f"{self._key!r} was not acquired within the wait")
 
+    @guarding
     async def try_campaign(
-        self, value: Value, *, ttl: Seconds | None = None, session: AnySession | None = None
+        self, value: Value, *, ttl: Seconds | None = None, session: AnySession | None = None, guard: bool = True
     ) -> AsyncLock | None:
         """Like `campaign`, but returns `None` if there is a leader."""
         try:
-            return await self.campaign(value, ttl=ttl, session=session, wait=0)
+            return await self.campaign(value, ttl=ttl, session=session, wait=0, guard=guard)
         except NotAcquiredError:
             return None
 
@@ -79,7 +85,7 @@ class AsyncElection:
     @opening
     async def observe(self) -> AsyncStream[Entry | None]:
         """Yields the leader, and then each different one. It may skip a short leadership, but never goes back."""
-        return _Observer(self._client, self._key)
+        return _Observer(self._client._internal(), self._key)
 
 
 class _Observer(AsyncStream[Entry | None]):

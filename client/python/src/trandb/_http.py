@@ -218,6 +218,8 @@ class Failure(Exception):
             return errors.CertificateError
         if self.is_wrong_database:
             return errors.WrongDatabaseError
+        if self.problem.get("code") == "lock_lost":
+            return errors.LostError
         if self.is_conflict and reason != "session_required":
             return errors.SessionEndedError if reason == "session_ended" else errors.ConflictError
         if status == 410:

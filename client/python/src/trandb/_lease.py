@@ -36,7 +36,7 @@ class Lease:
         self._renewed_at = -math.inf
         self._ended = sender.runtime.flag()
         self._children: WeakGroup[Lease] = WeakGroup()
-        self.is_kept = False
+        self.is_kept = self.is_stopped = False
         self._cause: str | None = None
         """Why it has ended, for the log. It is `None` after an end on purpose."""
         if parent:
@@ -84,6 +84,7 @@ class Lease:
 
     def stop(self) -> None:
         """Ends the lease and its renewals on purpose."""
+        self.is_stopped = True
         self.end(None)
 
     def renewal(self, request: Request) -> Request:

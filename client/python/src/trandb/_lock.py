@@ -6,9 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from uuid import UUID
 
-from ._arguments import Seconds, to_ttl, warn
+from ._arguments import Seconds, check_flags, to_ttl, warn
 from ._attempts import RETRY_AGE_MAX
 from ._clock import now
+from ._guards import enter_guard, leave_guard, leaving
 from ._handover import undo_on_failure
 from ._http import Request, Response
 from ._ids import new_id
@@ -46,7 +47,11 @@ class Claim:
     key: str
     value: bytes
     ttl: int
-    session: AnySession | None = None
+    session: AnySession | None
+    guard: bool
+
+    def __post_init__(self) -> None:
+        check_flags(guard=self.guard)
 
     async def acquire(self, wait: float) -> "AsyncLock":
         lock = await (self._queue_up(now() + wait) if wait > 0 else self.try_acquire())
@@ -182,8 +187,12 @@ class Claim:
 class AsyncLock(AsyncHolding):
     """A lock or a leadership, which the client renews in the background until its release.
 
-    A process can pause for longer than any time to live, and then work on beside the next holder. So the resource has
-    to refuse the old holder: a transaction requires the lock, and other systems compare its `fencing_token`.
+    A process can pause for longer than any time to live, and then work on beside the next holder. So the lock guards
+    its holder's writes: after a loss they raise `LostError`, and write nothing. Other systems compare `fencing_token`.
+
+    The guard covers the writes through the lock's client, in the thread or task that has acquired the lock or entered
+    its block, and in the tasks that it starts. A release ends the guard for all of them. After a loss it ends the guard
+    only for its caller. A new value of the lock's key is a loss, even if the holder writes it.
 
     The end of a `with` block releases the lock, and raises `LostError` if it may have ended before.
     """
@@ -198,6 +207,14 @@ class AsyncLock(AsyncHolding):
         self._claim, self._version = claim, version
         self._acquired_at = now()
         self._own_session: AsyncSession | None = None
+        self._has_guard = claim.guard
+
+    @property
+    def _is_guarding(self) -> bool:
+        claim = self._claim
+        # Closing the session stands in for a release.
+        is_closed = claim.session and not self._is_given_up and claim.session._lease.is_stopped
+        return self._has_guard and not (is_closed or self._lease.is_inherited or claim.client._sender.is_closed)
 
     @property
     def key(self) -> str:
@@ -253,25 +270,30 @@ class AsyncLock(AsyncHolding):
             return await self._claim.client._sender.send(request, parse)
         return None
 
+    @leaving
     async def release(self) -> bool:
-        """Frees the lock. Returns `False` if it had ended. A later holder keeps its lock."""
+        """Frees the lock and leaves its guard. Returns `False` if it had ended. A later holder keeps its lock."""
         if self._lease.is_inherited:
             return False
-        self._is_given_up = True
+        self._is_given_up, was_held = True, self.is_held
         pauses, held = self._claim.client._sender.state.lock_pauses, now() - self._acquired_at
         # A waiter of this client may see the release before its response arrives.
         pauses.begin(self.key, held)
         await self._lease.close()
         try:
-            return await self._claim.free(self._version)
+            was_held = await self._claim.free(self._version)
+            return was_held
         except BaseException:
             self._claim.clean_up(lambda: self._claim.free(self._version))
             raise
         finally:
+            # After a loss, the holder's other tasks must not write beside the next holder.
+            self._has_guard &= not was_held
             pauses.begin(self.key, held)
             if self._own_session:
                 await close_in_background(self._own_session, self._claim.client._sender)
 
+    @leaving
     async def close(self) -> None:
         """Like `release`, but raises `LostError` if the lock had ended."""
         was_in_use = not (self._is_given_up or self._lease.is_inherited)
@@ -281,12 +303,18 @@ class AsyncLock(AsyncHolding):
     def _abandon(self) -> None:
         if self._lease.is_inherited:
             return
+        self._has_guard = False
         super()._abandon()
         if self._own_session:
             self._own_session._abandon()
         self._claim.clean_up(lambda: self._claim.free(self._version))
 
+    async def _enter(self) -> None:
+        await super()._enter()
+        enter_guard(self)
+
     async def _leave(self, has_failed: bool) -> None:
+        leave_guard(self)
         if self._is_given_up or self._lease.is_inherited:
             return
         was_held = self.is_held

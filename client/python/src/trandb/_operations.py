@@ -17,7 +17,6 @@ from ._arguments import (
     to_bytes,
     to_hex_id,
     to_ttl,
-    warn,
 )
 from ._range import Range, to_fields, to_range
 from ._results import Json, Page
@@ -196,15 +195,17 @@ def _read_row(read: str | Range | Read) -> Json:
     return to_fields(to_range(read.keys)) | options | ({"reverse": True} if read.reverse else {})
 
 
-def warn_of_zero_bounds(checks: Sequence[Check], writes: Sequence[Write]) -> None:
-    """Warns of "at least 0" beside a subtraction, which is meant for the result but tests the old value."""
-    bounded = {check._row["key"] for check in checks if check._row.get("at_least") == 0}
+def refuse_zero_bounds(checks: Sequence[Check], writes: Sequence[Write]) -> None:
+    """Refuses "at least 0" beside a subtraction, which is meant for the result but tests the old value."""
+    rows = [check._row for check in checks]
+    bounded = {row["key"] for row in rows if row.get("at_least") == 0}
+    # A stricter check of the same key shows that the caller has the old value in mind.
+    bounded -= {row.get("key") for row in rows if row.get("at_least", 0) > 0 or "version" in row or "value" in row}
     for write in writes if bounded else ():
         if write._op == "add" and write._target in bounded and isinstance(write._operand, int) and write._operand < 0:
-            # The text is constant, so that a line warns once.
-            warn(
-                "the checks of commit see the data before its writes, so a bound of 0 lets a subtraction go below 0: "
-                "check for at least the amount that is subtracted"
+            raise InvalidArgumentError(
+                "the checks of commit see the data before its writes, so a bound of 0 lets the subtraction go below 0: "
+                f"write Check.at_least({write._target!r}, {-write._operand}), or use tx.require in a transaction"
             )
 
 

@@ -76,7 +76,7 @@ class _PeriodicWorker(AsyncWorker):
 
     async def _try_period(self) -> float:
         """Returns the seconds until the next try within the same period."""
-        self._lock = lock = await self._client.try_lock(f"{self._prefix}lock", ttl=LEASE_SECONDS)
+        self._lock = lock = await self._client.try_lock(f"{self._prefix}lock", ttl=LEASE_SECONDS, guard=False)
         if lock is None:
             return OUTAGE_PAUSE
         try:

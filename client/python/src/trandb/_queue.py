@@ -1,7 +1,7 @@
 """Queues of jobs, for both clients."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ._arguments import Seconds, to_seconds
@@ -12,7 +12,8 @@ from ._json_values import to_json_value
 from ._operations import Check, Write
 from ._queue_worker import QueueWorker
 from ._range import Range
-from ._reader import PAGE_SIZE, Scan
+from ._reader import PAGE_SIZE
+from ._scan import Fetched, Query, Scan
 from ._transaction import AsyncTransaction
 from ._worker import AsyncWorker, Worker
 from .errors import ConflictError, InvalidArgumentError
@@ -45,20 +46,22 @@ class AsyncQueue:
         """Starts to call `handler(tx, job)` in the background, for up to `concurrency` jobs at once.
 
         The writes of `tx` commit once for each job. Other effects may happen more than once. A job that fails runs
-        again after a growing pause, and becomes a dead letter after `attempts` attempts.
+        again after a growing pause, and becomes a dead letter after `attempts` attempts. Like any transaction's
+        function, the handler must not read or write through the client, but it may call `count`.
         """
         return QueueWorker(self._client, self._prefix, handler, concurrency, attempts)
 
     async def count(self) -> int:
         """Counts the jobs that are delayed, due or running."""
-        return await self._client.count(self._jobs)
+        return await self._client.count(self._jobs, consistent=False)
 
     def dead_letters(self) -> Scan[DeadLetter]:
         """Iterates over the dead letters, oldest first."""
 
-        async def fetch(rest: Range, size: int) -> tuple[Sequence[DeadLetter], str | None]:
+        async def fetch(rest: Range, size: int, _: Query) -> Fetched[DeadLetter]:
             page = await self._client.page(rest, limit=size)
-            return [parse_dead_letter(row.key.removeprefix(self._dead), row.value) for row in page.entries], page.next
+            letters = [parse_dead_letter(row.key.removeprefix(self._dead), row.value) for row in page.entries]
+            return letters, page.next, None
 
         return Scan(self._client._sender, fetch, self._dead, None, False, None, PAGE_SIZE)
 

@@ -73,8 +73,9 @@ class QueueWorker(AsyncWorker):
             self._woken = self._runtime.flag()
             next_due, scan_end, to_skip = math.inf, math.inf, 0
             delayed = f"{self._jobs}{wall_ms() + 1:013}"
+            entries = self._client.entries(Range(self._jobs, end=delayed), page_size=_PAGE_SIZE, consistent=False)
             try:
-                async for entry in self._client.entries(Range(self._jobs, end=delayed), page_size=_PAGE_SIZE):
+                async for entry in entries:
                     if self._stopping.is_set() or now() > scan_end:
                         next_due = 0
                         break
@@ -104,7 +105,7 @@ class QueueWorker(AsyncWorker):
 
     async def _first_due(self, start: str) -> float:
         """Returns the due time of the first job from the key `start` on. It reads no job's value."""
-        async for row in self._client.keys(Range(self._jobs, start=start), page_size=1):
+        async for row in self._client.keys(Range(self._jobs, start=start), page_size=1, consistent=False):
             if (due := parse_due(row.key.removeprefix(self._jobs))) is not None:
                 return due
             if entry := await self._client.get(row.key):

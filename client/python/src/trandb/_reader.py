@@ -1,13 +1,11 @@
 """Reads of keys and ranges, from the present or from a snapshot."""
 
-import math
-import os
-from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from typing import Any, Generic, TypeVar
+from functools import partial
+from typing import Any, TypeVar
 from urllib.parse import quote
 
-from ._arguments import check_flags, check_key, check_prefix
+from ._arguments import check_flags, check_key, check_prefix, to_hex_id
 from ._http import Failure, Request, Response, key_path, post_json, with_query
 from ._operations import to_body
 from ._proxies import could_be_misrouted
@@ -24,8 +22,9 @@ from ._results import (
     parse_optional_entry,
     parse_page,
 )
+from ._running import IN_WORKER, READ, refuse_in_function
+from ._scan import Fetched, Query, Scan
 from ._sender import Sender
-from ._sharing import Slots
 from .errors import InvalidArgumentError
 
 T = TypeVar("T")
@@ -34,65 +33,6 @@ _DELIMITERS_MAX = 8
 PAGE_SIZE = 1000
 # Many proxies refuse a target of more than 8 KiB.
 _QUERY_BYTES_MAX = 7 * 1024
-
-
-class Scan(Generic[T]):
-    """The rows of a range, for `async for`. It fetches one page at a time, and can go on after an error.
-
-    If several readers share it, each row goes to one of them.
-    """
-
-    def __init__(
-        self,
-        sender: Sender,
-        fetch: Callable[[Range, int], Awaitable[tuple[Sequence[T], str | None]]],
-        keys: Range | str,
-        after: str | None,
-        reverse: bool,
-        limit: int | None,
-        page_size: int,
-    ) -> None:
-        check_flags(reverse=reverse)
-        if page_size < 1 or (limit or 0) < 0:
-            raise InvalidArgumentError("a page has at least one key, and a limit is not negative")
-        self._fetch, self._reverse, self._left, self._page_size = fetch, reverse, limit, page_size
-        self._rest: Range | None = to_range(keys)
-        if after is not None and check_prefix(after, "a key"):
-            self._rest = to_range(keys).following(check_key(after), reverse=reverse)
-        self._rows: deque[T] = deque()
-        self._sender = sender
-        self._fetchers: dict[int, Slots] = {}
-        """By process, since a child must not wait for a thread of its parent."""
-
-    def _take(self) -> T | None:
-        """Returns a row that was already fetched."""
-        try:
-            return self._rows.popleft()
-        except IndexError:
-            return None
-
-    async def _fetch_and_take(self) -> T | None:
-        """Returns `None` at the end. One reader fetches at a time, and the next one takes over if it fails."""
-        fetchers, ticket = self._fetchers.setdefault(os.getpid(), Slots(self._sender.runtime, 1)), object()
-        try:
-            await fetchers.take(ticket, math.inf)
-            while (row := self._take()) is None and self._rest is not None and self._left != 0:
-                rows, last = await self._fetch(self._rest, min(self._page_size, self._left or self._page_size))
-                rest = None if last is None else self._rest.following(last, reverse=self._reverse)
-                left = None if self._left is None else max(0, self._left - len(rows))
-                # In one step, so that an interrupt neither repeats nor skips the page.
-                self._rows, self._rest, self._left = deque(rows), rest, left
-            return row
-        finally:
-            fetchers.leave(ticket)
-
-    def __aiter__(self) -> "Scan[T]":
-        return self
-
-    async def __anext__(self) -> T:
-        if (row := self._take() or await self._fetch_and_take()) is None:
-            raise StopAsyncIteration
-        return row
 
 
 class AsyncReader:
@@ -184,18 +124,19 @@ class AsyncReader:
         reverse: bool = False,
         limit: int | None = None,
         page_size: int = PAGE_SIZE,
+        consistent: bool = True,
     ) -> Scan[KeyInfo]:
-        """Iterates over the keys of a prefix or a range, in byte order.
+        """Iterates over the keys of a prefix or a range, in byte order. All keys are of one moment.
+
+        A loop over several pages keeps a snapshot until its last page, or until the iterator is dropped. If that
+        snapshot is lost, the loop raises `SnapshotGoneError`. `consistent=False` needs no snapshot, and only promises
+        that a key which exists all the time comes exactly once.
 
         `after` continues an earlier iteration behind its last key, also with `reverse`.
-        Outside a snapshot the keys are not of one moment. A key that exists all the time comes exactly once.
         """
-
-        async def fetch(rest: Range, size: int) -> tuple[Sequence[KeyInfo], str | None]:
-            page = await self.key_page(rest, limit=size, reverse=reverse)
-            return page.keys, page.next
-
-        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
+        options = {"reverse": reverse, **self._consistency(consistent)}
+        fetch = partial(self._fetch, "/keys", lambda body: parse_key_page(body).keys, options)
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size, may_hold=self._may_hold(consistent))
 
     def entries(
         self,
@@ -205,20 +146,41 @@ class AsyncReader:
         reverse: bool = False,
         limit: int | None = None,
         page_size: int = PAGE_SIZE,
+        consistent: bool = True,
     ) -> Scan[Entry]:
-        """Like `keys`, with the values. Outside a snapshot two pages are two moments."""
+        """Like `keys`, with the values. With `consistent=False` each page is of its own moment."""
+        fetch = partial(self._fetch, "/values", lambda body: parse_page(body).entries, {"reverse": reverse})
+        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size, may_hold=self._may_hold(consistent))
 
-        async def fetch(rest: Range, size: int) -> tuple[Sequence[Entry], str | None]:
-            page = await self.page(rest, limit=size, reverse=reverse)
-            return page.entries, page.next
+    async def _fetch(
+        self,
+        path: str,
+        parse_rows: Callable[[Json], Sequence[T]],
+        options: Query,
+        keys: Range,
+        size: int,
+        moment: Query,
+    ) -> Fetched[T]:
+        def parse(response: Response) -> Fetched[T]:
+            body = _range_body(response, keys)
+            is_held = "hold" in moment and body["next"] is not None
+            return parse_rows(body), body["next"], to_hex_id(body["snapshot"]) if is_held else None
 
-        return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
+        return await self._send(self._range_request(path, keys, limit=size, **options, **moment), parse)
+
+    def _may_hold(self, consistent: bool) -> bool:
+        check_flags(consistent=consistent)
+        return consistent and not self._snapshot
+
+    def _consistency(self, consistent: bool) -> Query:
+        check_flags(consistent=consistent)
+        return {} if consistent or self._snapshot else {"consistent": "false"}
 
     async def key_page(
-        self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False, consistent: bool = False
+        self, keys: Range | str = "", *, limit: int = PAGE_SIZE, reverse: bool = False, consistent: bool = True
     ) -> KeyPage:
-        """Returns the first `limit` keys, up to 1,000. With `consistent` they are of one moment."""
-        request = self._range_request("/keys", keys, limit=limit, reverse=reverse, consistent=consistent)
+        """Returns the first `limit` keys, up to 1,000. They are of one moment, unless `consistent` is false."""
+        request = self._range_request("/keys", keys, limit=limit, reverse=reverse, **self._consistency(consistent))
         return await self._send(request, lambda response: parse_key_page(_range_body(response, keys)))
 
     async def folder_page(
@@ -229,7 +191,7 @@ class AsyncReader:
         after: str | None = None,
         limit: int = PAGE_SIZE,
         reverse: bool = False,
-        consistent: bool = False,
+        consistent: bool = True,
     ) -> FolderPage:
         """Like `key_page`, but keys with a delimiter after the prefix are grouped into folders, as in S3.
 
@@ -239,7 +201,7 @@ class AsyncReader:
         if not (1 <= len(delimiters) <= _DELIMITERS_MAX and all(delimiters)):
             raise InvalidArgumentError(f"a listing takes 1 to {_DELIMITERS_MAX} delimiters that are not empty")
         bounds = {"prefix": check_prefix(prefix), "after": None if after is None else check_key(after)}
-        options = {"limit": limit, "reverse": reverse, "consistent": consistent}
+        options = {"limit": limit, "reverse": reverse, **self._consistency(consistent)}
         request = self._request(
             "/keys", [*bounds.items(), *options.items(), *(("delimiter", text) for text in delimiters)], prefix
         )
@@ -250,12 +212,15 @@ class AsyncReader:
         request = self._range_request("/values", keys, limit=limit, reverse=reverse)
         return await self._send(request, lambda response: parse_page(_range_body(response, keys)))
 
-    async def count(self, keys: Range | str = "", *, consistent: bool = False) -> int:
-        """Counts the keys of a prefix or a range. With `consistent` the count is of one moment."""
-        request = self._range_request("/count", keys, consistent=consistent)
+    async def count(self, keys: Range | str = "", *, consistent: bool = True) -> int:
+        """Counts the keys of a prefix or a range. The count is of one moment, unless `consistent` is false."""
+        request = self._range_request("/count", keys, **self._consistency(consistent))
         return await self._send(request, lambda response: int(_range_body(response, keys)["count"]))
 
     def _send(self, request: Request, parse: Callable[[Response], T]) -> Awaitable[T]:
+        # A transaction cannot count, and a job has no code outside of its transaction.
+        if not (IN_WORKER.get() and request.target.startswith("/count")):
+            refuse_in_function(self, READ)
         return self._sender.send(request, parse)
 
     def _key_request(self, method: str, key: str, needs_exact_path: bool) -> Request:
@@ -265,7 +230,7 @@ class AsyncReader:
     def _request(self, path: str, parameters: Iterable[tuple[str, object]], key: str) -> Request:
         return Request("GET", with_query(path, [*parameters, ("snapshot", self._snapshot)]), key=key)
 
-    def _range_request(self, path: str, keys: Range | str, **options: int) -> Request:
+    def _range_request(self, path: str, keys: Range | str, **options: object) -> Request:
         fields = to_fields(to_range(keys))
         # Without a prefix a range has that of its snapshot.
         if self._snapshot and not fields["prefix"] and path != "/values":
@@ -281,8 +246,6 @@ def check_keys(keys: Iterable[str]) -> list[str]:
 
 def _range_body(response: Response, keys: Range | str) -> Json:
     body = response.json()
-    if body.get("consistent") is False:
-        raise Failure("the server could not read the range at one moment", is_open=False, is_transient=True)
     # The pages of a range must lead to its end.
     if body.get("next") is not None and body["next"] not in to_range(keys):
         raise ValueError("its next page lies outside of the range")

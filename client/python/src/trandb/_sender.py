@@ -41,6 +41,10 @@ class _Dependent(Protocol):
     async def close(self) -> None: ...
 
 
+class _Hold(Protocol):
+    def end(self) -> None: ...
+
+
 @dataclass(slots=True)
 class LocalState:
     """The parts of a client that belong to one runtime."""
@@ -52,6 +56,8 @@ class LocalState:
     acknowledgements: Acknowledgements
     dependents: WeakGroup[_Dependent] = field(default_factory=WeakGroup)
     """The streams and the renewed leases, which end with the client."""
+    holds: WeakGroup[_Hold] = field(default_factory=WeakGroup)
+    """The snapshots of loops."""
     lock_queues: WeakValueDictionary[str, Slots] = field(default_factory=WeakValueDictionary)
     lock_pauses: LockPauses = field(default_factory=LockPauses)
 
@@ -278,6 +284,8 @@ class Sender:
 
     async def drain(self, deadline: float) -> None:
         """Finishes the cleanups, and acknowledges the last outcomes. Each gets half of the time."""
+        for hold in self.state.holds:
+            hold.end()
         await self.runtime.wait_for_cleanups((now() + deadline) / 2)
         await self.state.acknowledgements.flush(deadline)
 

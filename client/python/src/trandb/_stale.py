@@ -1,15 +1,16 @@
 """Stale reads: a node answers from its own replica, even without a majority."""
 
 import math
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
 from ._arguments import Seconds, to_seconds
 from ._http import Request, Response
 from ._range import Range
-from ._reader import PAGE_SIZE, AsyncReader, Scan
+from ._reader import PAGE_SIZE, AsyncReader
 from ._results import Entry, FolderPage, KeyInfo, KeyPage, Page
+from ._scan import Fetched, Query, Scan
 from ._sender import Sender
 from .errors import InvalidArgumentError
 
@@ -88,9 +89,9 @@ class AsyncStaleReader:
     ) -> Scan[Stale[KeyInfo]]:
         """Iterates over the keys of a prefix or a range, in byte order. Each key has the age of its page."""
 
-        async def fetch(rest: Range, size: int) -> tuple[Sequence[Stale[KeyInfo]], str | None]:
+        async def fetch(rest: Range, size: int, _: Query) -> Fetched[Stale[KeyInfo]]:
             page = await self.key_page(rest, limit=size, reverse=reverse)
-            return [Stale(value=info, age=page.age) for info in page.value.keys], page.value.next
+            return [Stale(value=info, age=page.age) for info in page.value.keys], page.value.next, None
 
         return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 
@@ -105,9 +106,9 @@ class AsyncStaleReader:
     ) -> Scan[Stale[Entry]]:
         """Like `keys`, with the values."""
 
-        async def fetch(rest: Range, size: int) -> tuple[Sequence[Stale[Entry]], str | None]:
+        async def fetch(rest: Range, size: int, _: Query) -> Fetched[Stale[Entry]]:
             page = await self.page(rest, limit=size, reverse=reverse)
-            return [Stale(value=entry, age=page.age) for entry in page.value.entries], page.value.next
+            return [Stale(value=entry, age=page.age) for entry in page.value.entries], page.value.next, None
 
         return Scan(self._sender, fetch, keys, after, reverse, limit, page_size)
 

@@ -6,13 +6,13 @@ import os
 import threading
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any, Concatenate, NoReturn, ParamSpec, Protocol, TypeVar
 from uuid import UUID
 
-from ._arguments import HasId, Seconds, Value, check_flags, check_key, prepare_warning, to_seconds, to_uuid
+from ._arguments import HasId, Seconds, Value, check_flags, check_key, to_seconds, to_uuid
 from ._clock import now
 from ._folding import Folding, unmet
 from ._json_values import from_json_value, to_json_value
@@ -20,7 +20,7 @@ from ._operations import Check, Read, Write
 from ._range import Range, to_range
 from ._reader import check_keys
 from ._results import Committed
-from ._running import note_run
+from ._running import NESTING, note_run, refuse_in_function
 from ._settings import Retries, to_retries
 from ._signals import is_from_signal
 from ._subtasks import Subtasks
@@ -43,7 +43,6 @@ T = TypeVar("T")
 
 RERUNS = Retries(count=50, min_delay=0.005, max_delay=0.25)
 _RANGES_MAX = 16
-_DROPPED = "a transaction that began here was dropped, so its writes are lost: end it with commit() or rollback()"
 
 
 class Guard(Protocol):
@@ -161,10 +160,13 @@ class AsyncTransaction(TransactionWrites):
 
     def __init__(self, client: AsyncWriter, *, run: int = 0) -> None:
         """`run` counts the runs of a function from 1. It is 0 if the caller commits."""
+        refuse_in_function(client, NESTING)
         self._open_state: Workspace | None = Workspace()
         self._was_used_late = False
+        self._mistake: InvalidArgumentError | None = None
+        """A refused call of the client. It prevents the commit, even if the function has caught it."""
         self._process, self._mutex = os.getpid(), threading.RLock()
-        self._client, self._run = client, run
+        self._owner, self._client, self._run = client, client._internal(), run
         self._ending: Committed | UnknownOutcomeError | None = None
         """The result of a commit that has written, or may have."""
         self._calls: list[Coroutine[Any, Any, object]] = []
@@ -173,8 +175,7 @@ class AsyncTransaction(TransactionWrites):
         if run:
             note_run(self)
         else:
-            warning = prepare_warning(_DROPPED)
-            self._finalizer = weakref.finalize(self, _warn_of_writes, self._open_state, self._process, warning)
+            self._finalizer = weakref.finalize(self, _report_lost_writes, self._open_state, self._process)
 
     @contextmanager
     def _state(self) -> Iterator[Workspace]:
@@ -187,12 +188,8 @@ class AsyncTransaction(TransactionWrites):
                 raise ClosedError(message)
             yield state
 
-    def _is_bypassed(self, client: object, writes: Sequence[Write]) -> bool:
-        """Whether writes on `client` are a mistake while the function runs."""
-        if client is not self._client or (state := self._open_state) is None:
-            return False
-        # A test may provoke a conflict in the first run. A mistake shows again in the second one.
-        return not (self._run == 1 and state.steps and all(write._target in state.reads for write in writes))
+    def _is_open_on(self, client: object) -> bool:
+        return client is self._owner and self._open_state is not None and self._process == os.getpid()
 
     def _check_process(self) -> None:
         if self._process != os.getpid():
@@ -255,7 +252,7 @@ class AsyncTransaction(TransactionWrites):
         return dict(found[:limit])
 
     def rollback(self) -> None:
-        """Ends the transaction without a write. Dropping it has the same effect, but warns of lost writes."""
+        """Ends the transaction without a write. Dropping it instead prints an error if it has writes."""
         self._open_state = None
         if self._finalizer:
             self._finalizer.detach()
@@ -264,6 +261,7 @@ class AsyncTransaction(TransactionWrites):
         """Writes at one moment, if all reads are still current. Otherwise it raises `ConflictError`."""
         if self._run:
             raise InvalidArgumentError("a transaction function must not commit: return from it, or use begin()")
+        refuse_in_function(self._owner, NESTING)
         return await self._commit(None if id is None else to_uuid(id))
 
     async def _commit(self, id: UUID | None) -> Committed:
@@ -277,6 +275,8 @@ class AsyncTransaction(TransactionWrites):
                 self.rollback()
             self._ending = UnknownOutcomeError("an earlier commit of the transaction has not returned", id=id)
         try:
+            if self._mistake:
+                raise self._mistake
             await self._check_idle()
             self._ending = await (self._write_as(state, id) if id else self._write(state, None))
         except Error as error:
@@ -375,10 +375,12 @@ class AsyncTransaction(TransactionWrites):
         return len(reads) > 1 and await self._are_current(reads) is False
 
 
-def _warn_of_writes(state: Workspace, process: int, warning: Callable[[], None]) -> None:
-    # The child of a fork drops its copy of the parent's transaction.
-    if (state.steps or state.deleted) and process == os.getpid():
-        warning()
+def _report_lost_writes(state: Workspace, process: int) -> None:
+    """Runs as a finalizer, so Python prints the exception. The child of a fork drops its copy silently."""
+    if (lost := [*state.steps, *state.deleted]) and process == os.getpid():
+        raise InvalidArgumentError(
+            f"a transaction was dropped, so its write of {lost[0]!r} is lost: end it with commit() or rollback()"
+        )
 
 
 def _is_read(check: FailedCheck, state: Workspace) -> bool:

@@ -16,6 +16,7 @@ from ._results import Json, parse_value
 from ._sender import Sender
 from ._signals import is_from_signal
 from ._stream import AsyncStream
+from .errors import ValueOmittedError
 
 _RECONNECT_DELAY = 0.05
 # The delay doubles while the present keys are cut off, since each beginning pauses their writers.
@@ -33,8 +34,22 @@ class Change:
     key: str
     version: str | None
     size: int | None
-    value: bytes | None
-    """The value of a put, unless it has more than 64 KiB."""
+    _value: bytes | None
+
+    @property
+    def value_omitted(self) -> bool:
+        """Whether this is a put of more than 64 KiB, whose value the server has left out."""
+        return self.op == "put" and self._value is None
+
+    @property
+    def value(self) -> bytes | None:
+        """The value of a put, or `None` for a removal. Raises `ValueOmittedError` if `value_omitted` is true."""
+        if self.value_omitted:
+            raise ValueOmittedError(
+                f"the watch has left out the {self.size} bytes of {self.key!r}: "
+                "test change.value_omitted, and then read the key with db.get(change.key)"
+            )
+        return self._value
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,6 +172,6 @@ class AsyncWatch(AsyncStream[Event]):
 
 def _parse_changes(data: Json) -> list[Change]:
     return [
-        Change(op=row["op"], key=row["key"], version=row.get("version"), size=row.get("size"), value=parse_value(row))
+        Change(op=row["op"], key=row["key"], version=row.get("version"), size=row.get("size"), _value=parse_value(row))
         for row in data.get("changes", ())
     ]

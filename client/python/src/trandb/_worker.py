@@ -12,8 +12,10 @@ from ._arguments import Seconds, to_limit, to_seconds
 from ._blocking import Client, _blocking, _Closing
 from ._client import AsyncClient
 from ._clock import now
+from ._guards import forget_guards
 from ._io.threads import run
 from ._resource import STOP_SECONDS, Resource, log
+from ._running import note_worker
 from ._runtime import Flag, Work
 from .errors import ClosedError, WrongDatabaseError
 
@@ -91,6 +93,9 @@ class AsyncWorker(Resource):
         end = self._runtime.flag()
 
         async def main() -> None:
+            # The worker outlives the lock or the transaction in which it was started.
+            forget_guards()
+            note_worker()
             try:
                 with suppress(ClosedError):
                     await work()

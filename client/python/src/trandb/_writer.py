@@ -1,7 +1,7 @@
 """Writes of one key, and transactions of one request."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from typing import TypeVar
 from uuid import UUID
@@ -19,15 +19,16 @@ from ._arguments import (
     to_bytes,
     to_uuid,
 )
+from ._guards import guarded
 from ._http import Request, Response, key_path, post_json
 from ._ids import new_id
 from ._json_values import to_json_value
-from ._operations import Check, Read, Write, home_key, to_body, warn_of_zero_bounds
+from ._operations import Check, Read, Write, home_key, refuse_zero_bounds, to_body
 from ._proxies import could_be_misrouted
 from ._range import Range, to_range
-from ._reader import AsyncReader
+from ._reader import PAGE_SIZE, AsyncReader
 from ._results import Committed, Outcome, parse_committed, parse_outcome
-from ._running import warn_if_in_function
+from ._running import READ, WRITE, refuse_in_function
 from ._sender import abort_request
 from .errors import ConflictError, Error, InvalidArgumentError, RefusedError, UnavailableError, UnknownOutcomeError
 
@@ -36,11 +37,16 @@ T = TypeVar("T")
 _OPERATIONS_MAX = 1024
 _TRANSACTION_BYTES_MAX = 16 * 1024 * 1024
 _TIMEOUT_MS_MAX = 60_000
+_DELETION_PASSES_MAX = 10
 _ROUTES = {"put": ("PUT", ""), "delete": ("DELETE", ""), "persist": ("DELETE", "/ttl")}
 
 
 class AsyncWriter(AsyncReader):
     """The writes of a client."""
+
+    def _internal(self) -> "AsyncWriter":
+        """Returns a view for the client's own calls, which a transaction's function does not forbid."""
+        return AsyncWriter(self._sender)
 
     async def put(
         self,
@@ -200,30 +206,44 @@ class AsyncWriter(AsyncReader):
         if_absent: bool = False,
     ) -> T:
         request = key_request(write, if_version, if_absent)
-        warn_if_in_function(self, (write,))
-        with _lost_refusals(may_conflict=bool(id or if_version is not UNSET or if_absent or write._session)):
+        refuse_in_function(self, WRITE)
+        may_conflict = bool(id or if_version is not UNSET or if_absent or write._session)
+        with guarded(self._sender, request), _lost_refusals(may_conflict):
             return await self._sender.write(request, parse, str(write._target), None if id is None else to_uuid(id))
 
     async def delete_range(self, keys: Range | str, *, all: bool = False) -> int:
         """Deletes the keys of a prefix or a range, and returns their number. Only with `all` may that be all keys.
 
-        Up to 10,000 keys go at one moment. Of a larger range each 1,000 keys are one transaction. An error then
-        concerns only its transaction, and another call deletes the rest.
+        When the call returns, the whole range was empty at some moment. Up to 10,000 keys go in one transaction.
+        Of a larger range each 1,000 keys are one transaction. An error then concerns only its transaction, and another
+        call deletes the rest. If writers keep the range that large for ten passes, it raises `UnavailableError`.
         """
         check_flags(all=all)
-        rest, deleted = to_range(keys), 0
-        if rest == Range() and not all:
+        refuse_in_function(self, WRITE)
+        whole, deleted = to_range(keys), 0
+        if whole == Range() and not all:
             raise InvalidArgumentError("an empty prefix selects all keys: pass all=True to delete them")
         # The server wants a bound, and this is the least key.
-        rest = Range(start="\0") if rest == Range() else rest
-        if (count := await self.count(rest)) <= RANGE_KEYS_MAX:
-            try:
-                return await self._delete_at_once(rest, count)
-            except RefusedError as error:
-                if error.code != "transaction_too_large":
-                    raise
-        while (page := await self.key_page(rest)).keys:
-            deleted += await self._delete_at_once(replace(rest, last=page.keys[-1].key), len(page.keys))
+        whole = Range(start="\0") if whole == Range() else whole
+        for _ in range(_DELETION_PASSES_MAX):
+            # Only a deletion of the whole range ends the call, since a key may have moved behind a pass.
+            if (count := await self.count(whole, consistent=False)) <= RANGE_KEYS_MAX:
+                try:
+                    return deleted + await self._delete_at_once(whole, count)
+                except RefusedError as error:
+                    if error.code != "transaction_too_large":
+                        raise
+            deleted += await self._delete_pages(whole, count // PAGE_SIZE + 1)
+        raise UnavailableError(
+            f"writers fill the range faster than it is deleted: {deleted} keys are gone, but it never became empty; "
+            "stop the writers, and call again"
+        )
+
+    async def _delete_pages(self, rest: Range, pages_max: int) -> int:
+        deleted = 0
+        for _ in range(pages_max):
+            if (page := await self.key_page(rest, consistent=False)).keys:
+                deleted += await self._delete_at_once(replace(rest, last=page.keys[-1].key), len(page.keys))
             if page.next is None:
                 break
             rest = rest.following(page.next)
@@ -243,12 +263,14 @@ class AsyncWriter(AsyncReader):
     ) -> Committed:
         """Checks, reads and writes at one moment, in one request. Raises `ConflictError` if a check fails.
 
-        A `str` in `reads` is a key. Checks and reads see the data before the writes.
+        A `str` in `reads` is a key. Checks and reads see the data before the writes. So a check for at least 0 beside a
+        subtraction from its key raises `InvalidArgumentError`.
         """
         if isinstance(reads, str):
             raise TypeError("reads must be a list of keys or ranges, not one str")
         checks, writes = list(checks), list(writes)
-        warn_of_zero_bounds(checks, writes)
+        refuse_in_function(self, WRITE if writes else READ)
+        refuse_zero_bounds(checks, writes)
         return await self._commit(checks, list(reads), writes, id)
 
     async def _commit(
@@ -259,7 +281,6 @@ class AsyncWriter(AsyncReader):
         id: UUID | str | None,
     ) -> Committed:
         body = to_body(checks, reads, writes)
-        warn_if_in_function(self, writes)
         if not any(body.values()):
             return Committed()
         settings = self._sender.settings
@@ -273,13 +294,13 @@ class AsyncWriter(AsyncReader):
         def parse(response: Response) -> Committed:
             return parse_committed(response.json(), used, len(body["reads"]))
 
-        if used:
-            has_session = any("session" in row for row in body["writes"])
-            with _lost_refusals(may_conflict=bool(id or body["checks"] or has_session)):
+        if not (used or writes):
+            return await self._sender.send(request, parse)
+        may_conflict = bool(id or body["checks"] or any("session" in row for row in body["writes"]))
+        with guarded(self._sender, request) if writes else nullcontext(), _lost_refusals(may_conflict):
+            if used:
                 return await self._sender.write_as(request, parse, used, request.key if id is None else None)
-        if body["writes"]:
             return await self._sender.write(request, parse, request.key, None)
-        return await self._sender.send(request, parse)
 
     async def outcome(self, id: UUID | str) -> Outcome | None:
         """Returns the outcome of the write with this id. After `None` its request may still arrive."""

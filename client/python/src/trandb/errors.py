@@ -98,7 +98,7 @@ class SessionEndedError(UnmetConditionError):
 
 
 class LostError(Error):
-    """A lock, a leadership or a session may have ended while it was in use."""
+    """A lock, a leadership or a session may have ended while it was in use. A write that raises it did not happen."""
 
 
 class RefusedError(Error):
@@ -118,7 +118,11 @@ class CursorExpiredError(RefusedError):
 
 
 class SnapshotGoneError(RefusedError):
-    """The snapshot has ended, or has lost its old values. Open a new one, and read from the start."""
+    """A snapshot, or that of a loop, has ended or lost its old values. Read again from the start."""
+
+
+class ValueOmittedError(Error):
+    """A watch has left out a value of more than 64 KiB. Read the key instead."""
 
 
 class InvalidResponseError(Error):
@@ -126,7 +130,7 @@ class InvalidResponseError(Error):
 
 
 class InvalidArgumentError(Error, ValueError):
-    """An argument or a setting is invalid. Nothing was sent."""
+    """An argument, a setting or the place of a call is invalid. Nothing was sent."""
 
 
 class ClosedError(Error):
