@@ -376,9 +376,9 @@ test("a periodic job runs at once, once in a period, and makes up none", async (
 });
 
 test("a periodic job commits without its lock", async (t) => {
-  const { client } = await startQuietly(t);
+  const { client, url } = await startQuietly(t);
   const worker = client.every("report", LONG, async (tx) => {
-    await client.delete("every/report/lock");
+    await open(t, url).delete("every/report/lock");
     tx.add("rounds");
   });
   await eventually(() => client.get("rounds"));

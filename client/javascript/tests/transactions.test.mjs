@@ -1,17 +1,18 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ConflictError, InvalidArgumentError, newId, UnmetConditionError } from "trandb";
-import { collect, putAll, start, textOf } from "./support.mjs";
+import { collect, open, putAll, start, textOf } from "./support.mjs";
 
 const pairs = (items) => items.map(({ key, text }) => `${key}=${text}`);
 const isPlainConflict = (error) => error instanceof ConflictError && !(error instanceof UnmetConditionError);
 
 test("a transaction runs again after a conflict, within its retries", async (t) => {
-  const { client } = await start(t);
+  const { client, url } = await start(t);
+  const rival = open(t, url);
   let runs = 0;
   const work = async (tx) => {
     const seen = (await tx.get("k"))?.text;
-    if (++runs < 3) await client.put("k", `rival ${runs}`);
+    if (++runs < 3) await rival.put("k", `rival ${runs}`);
     tx.put("copy", seen ?? "none");
     return seen;
   };
@@ -23,14 +24,15 @@ test("a transaction runs again after a conflict, within its retries", async (t) 
 });
 
 test("an exception writes nothing, and counts only after current reads", async (t) => {
-  const { client } = await start(t);
+  const { client, url } = await start(t);
+  const rival = open(t, url);
   await putAll(client, ["a", "b"], "1");
   let [runs, leaked] = [0];
   const work = async (tx) => {
     leaked = tx;
     tx.put("c", "");
     const a = await tx.get("a");
-    if (++runs === 1) await putAll(client, ["a", "b"], "2");
+    if (++runs === 1) await putAll(rival, ["a", "b"], "2");
     throw new RangeError(`${a.text} and ${(await tx.get("b")).text}`);
   };
   await assert.rejects(client.transaction(work), new RangeError("2 and 2"));
@@ -147,14 +149,15 @@ test("an unmet condition is not run again", async (t) => {
 });
 
 test("a condition that derives from a stale read is run again", async (t) => {
-  const { client } = await start(t);
+  const { client, url } = await start(t);
+  const rival = open(t, url);
   await putAll(client, ["pointer", "old"], "old");
   let runs = 0;
   await client.transaction(async (tx) => {
     tx.requireExists((await tx.get("pointer")).text);
     if (++runs > 1) return;
-    await putAll(client, ["pointer", "new"], "new");
-    await client.delete("old");
+    await putAll(rival, ["pointer", "new"], "new");
+    await rival.delete("old");
   });
   assert.equal(runs, 2);
 });
