@@ -7,10 +7,11 @@ import time
 
 import httpx
 import pytest
-from support import PATIENT, TIMEOUT, Network, eventually, refuse
+from support import PATIENT, TIMEOUT, Network, command, eventually, refuse
 
 import trandb
 from trandb import Range, Write
+from trandb.testing import TestServer
 
 KEYS = [f"k/{number}" for number in range(6)]
 
@@ -74,6 +75,15 @@ def test_an_inconsistent_loop_reads_the_present(db, rival, network, call):
     next(rows)
     rewrite(rival)
     assert "k/22" in [row.key for row in rows] and not holds(network)
+
+
+def test_a_loop_needs_only_the_right_to_read_its_range(tmp_path):
+    token = command("token", "new", "--name", "app", "--read", "k/", "--write", "k/", "--append", tmp_path / "tokens")
+    with TestServer("--tokens", tmp_path / "tokens") as server:
+        db = server.client(**PATIENT, token=token.strip())
+        db.put_many(dict.fromkeys(KEYS, ""))
+        for scan, keys in [(db.entries, "k/"), (db.keys, Range(start="k/0", end="k/9"))]:
+            assert [row.key for row in scan(keys, page_size=2)] == KEYS
 
 
 def test_single_pages_pass_the_option_on(db, network):

@@ -16,8 +16,8 @@ def test_a_watch_has_each_transaction_once(server, db, rival):
             rival.commit(writes=[Write.put("w/a", str(n)), Write.put("w/b", bytes(70_000)), Write.put("other", "")])
         rival.put("w/c", "", ttl=1)
         events = [watch.next(TIMEOUT) for _ in range(7)]
-        assert [[change.value for change in event.changes] for event in events[:5]] == [
-            [b"%d" % n, None] for n in range(5)
+        assert [[change.value_omitted or change.value for change in event.changes] for event in events[:5]] == [
+            [b"%d" % n, True] for n in range(5)
         ]
         assert events[-1].changes[0].op == "expire" and watch.cursor == events[-1].cursor
     assert not server._faults
