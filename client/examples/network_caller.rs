@@ -44,12 +44,13 @@ fn connect() -> Result<Client, Box<dyn Error>> {
 
 async fn call(client: &Client, key: &str, call: Value) -> Result<Value, trandb_client::Error> {
     if let Value::String(value) = call {
-        client.put(key, value).idempotent().await?;
+        client.put(key, value).await?;
         return Ok(json!({}));
     }
     let value = if call["watch"] == true {
         let event = client.watch_key(key).await?.next().await.transpose()?;
-        event.and_then(|mut event| event.changes.pop()?.value())
+        let change = event.and_then(|mut event| event.changes.pop());
+        change.map_or(Ok(None), |change| change.value())?
     } else {
         let reads = (0..call["reads"].as_u64().unwrap_or(1)).map(|_| client.get_value(key));
         try_join_all(reads).await?.pop().flatten()

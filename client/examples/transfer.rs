@@ -12,8 +12,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 async fn main() -> Result<(), BoxError> {
     let url = std::env::args().nth(1);
     let client = Client::connect(url.as_deref().unwrap_or("http://127.0.0.1:8080"))?;
-    client.put("example/ada", "100").idempotent().await?;
-    client.put("example/bob", "0").idempotent().await?;
+    client.put("example/ada", "100").await?;
+    client.put("example/bob", "0").await?;
 
     // Runs again if another client changes Ada's account meanwhile.
     let transfer = client.transaction(|tx| async move {

@@ -3,7 +3,10 @@
 use std::{
     hash::{BuildHasher, RandomState},
     path::PathBuf,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64},
+    },
     time::Duration,
 };
 
@@ -13,7 +16,9 @@ use crate::{
     balancer::Balancer,
     clock::Clock,
     database::Database,
+    guards::Guards,
     hedge_budget::HedgeBudget,
+    keeper::InFlight,
     leader_cache::LeaderCache,
     lock_queues::LockQueues,
     pending_acks::PendingAcks,
@@ -22,7 +27,6 @@ use crate::{
     token::{Token, TokenSource},
     transaction_ids::TransactionIds,
     transport::{DynTransport, HttpOptions, HttpTransport},
-    warnings::Warned,
     write_age::UnsettledWrites,
 };
 
@@ -292,13 +296,18 @@ impl ClientBuilder {
             pending_acks: PendingAcks::default(),
             unsettled: UnsettledWrites::default(),
             lock_queues: LockQueues::default(),
-            warned: Warned::default(),
+            guards: Guards::default(),
+            cleanups: InFlight::default(),
+            has_warned_of_dropped_writes: AtomicBool::new(false),
             clock: self.jitter_seed.map_or(Clock::Real, |_| Clock::Simulated),
         });
         Ok(Client {
             sender,
             database,
             accepts_partial: false,
+            is_guarded: true,
+            inherited_locks: Arc::default(),
+            is_allowed_in_function: false,
         })
     }
 }

@@ -14,6 +14,10 @@ use crate::{
     request::{parse_key, parse_ttl, parse_value},
 };
 
+/// A deletion gives up after this many times the pages that its range had at first, plus some spare steps.
+const DELETION_PASSES_MAX: u64 = 4;
+const DELETION_STEPS_MIN: u64 = 50;
+
 /// A write of many keys, made by [`Client::put_many`] and sent when it is awaited.
 #[derive(Debug)]
 #[must_use = "nothing is sent until it is awaited"]
@@ -43,43 +47,52 @@ impl Client {
         }
     }
 
-    /// Deletes the keys of `range`, and returns their number. Each request that deletes carries an id.
+    /// Deletes the keys of `range`, and returns their number. The call succeeds only if the whole range was empty at
+    /// some moment. It fails if writers add keys faster than it deletes them.
     ///
     /// Up to 10,000 keys go at one moment. Of a larger range each 1,000 keys are one transaction. An error then
     /// concerns only its transaction, and another call deletes the rest. An empty prefix without bounds is refused.
-    pub async fn delete_range(&self, mut range: KeyRange) -> Result<u64, Error> {
+    pub async fn delete_range(&self, range: KeyRange) -> Result<u64, Error> {
         if range == KeyRange::default() {
             let what = "nothing was sent: an empty prefix selects all keys, which `list(\"\").delete_all()` deletes";
             return Err(Error::configuration(what, None));
         }
-        let count = self.list_covering(&range).count().await?.count;
-        if count <= RANGE_KEYS_MAX as u64 {
-            match self.delete_at_once(range.clone(), count).await {
-                Err(error) if error.code() == Some(ErrorCode::TransactionTooLarge.as_str()) => {}
-                deleted => return deleted,
-            }
-        }
         let mut deleted = 0;
-        loop {
-            let mut page = self.list_covering(&range).limit(LIST_LIMIT_MAX).await?;
-            page.keys.retain(|row| range.contains(&row.key));
-            if let Some(last) = page.keys.last() {
-                let part = range.up_to(&last.key, false);
-                deleted += self.delete_at_once(part, page.keys.len() as u64).await?;
-            }
-            match page.next {
-                Some(next) if range.contains(&next) => range = range.following(next, false),
-                _ => return Ok(deleted),
-            }
-        }
+        self.list_covering(&range)
+            .delete_until_empty(&range, &mut deleted)
+            .await?;
+        Ok(deleted)
     }
 
-    /// Returns `expected_count` if the response to a repeat lacks the number.
-    async fn delete_at_once(&self, range: KeyRange, expected_count: u64) -> Result<u64, Error> {
+    /// Deletes the first page of `range`, which `list` covers. The last step deletes the whole range at one moment, so
+    /// it misses no renamed key. Returns the number of deleted keys, and whether the range was then empty.
+    async fn delete_step(&self, range: &KeyRange, list: &List) -> Result<(u64, bool), Error> {
+        let mut page = list.page().await?;
+        page.keys.retain(|row| range.contains(&row.key));
+        let last = page.next.filter(|next| range.contains(next));
+        let part = last
+            .as_ref()
+            .map_or_else(|| range.clone(), |last| range.up_to(last, false));
+        let deleted = self.delete_at_once(part, page.keys.len() as u64).await?;
+        Ok((deleted.unwrap_or(0), deleted.is_some() && last.is_none()))
+    }
+
+    /// Returns the number of deleted keys, or `None` if the range is too large for a transaction. The number is
+    /// `expected_count` if the response to a repeat lacks it.
+    async fn delete_at_once(
+        &self,
+        range: KeyRange,
+        expected_count: u64,
+    ) -> Result<Option<u64>, Error> {
         let tx = Transaction::internal(self);
         tx.delete_range(range)?;
-        let committed = tx.commit().await?;
-        Ok(*committed.deleted().first().unwrap_or(&expected_count))
+        match tx.commit().await {
+            Ok(committed) => Ok(Some(
+                *committed.deleted().first().unwrap_or(&expected_count),
+            )),
+            Err(error) if error.code() == Some(ErrorCode::TransactionTooLarge.as_str()) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Lists `range`. A listing has no inclusive upper bound, so it goes beyond a `last` of the greatest length.
@@ -92,6 +105,55 @@ impl Client {
         let list = end.into_iter().fold(self.list(&range.prefix), List::end);
         let list = range.start.iter().fold(list, List::start);
         range.after.iter().fold(list, List::after)
+    }
+}
+
+impl List {
+    /// Deletes all selected keys like [`Client::delete_range`], and returns their number. An empty prefix selects all
+    /// keys.
+    pub async fn delete_all(self) -> Result<u64, Error> {
+        let mut deleted = 0;
+        self.delete_all_counting(&mut deleted).await?;
+        Ok(deleted)
+    }
+
+    /// Like [`delete_all`](Self::delete_all). It adds to `deleted` after each step, so the number outlasts an error.
+    pub async fn delete_all_counting(self, deleted: &mut u64) -> Result<(), Error> {
+        let range = self.range_to_delete()?;
+        self.delete_until_empty(&range, deleted).await
+    }
+
+    /// Deletes `range`, which this listing covers. Each step begins at the start of the range.
+    async fn delete_until_empty(
+        mut self,
+        range: &KeyRange,
+        deleted: &mut u64,
+    ) -> Result<(), Error> {
+        let page_size = *self.limit.get_or_insert(LIST_LIMIT_MAX) as u64;
+        let list = self.consistent(false);
+        let count = list.count().await?.count;
+        if list.deletes_with_ids
+            && count <= RANGE_KEYS_MAX as u64
+            && let Some(count) = list.client.delete_at_once(range.clone(), count).await?
+        {
+            *deleted += count;
+            return Ok(());
+        }
+        for _ in 0..DELETION_PASSES_MAX * (count / page_size.max(1)) + DELETION_STEPS_MIN {
+            let (count, was_empty) = if list.deletes_with_ids {
+                list.client.delete_step(range, &list).await?
+            } else {
+                let page = list.delete_page().await?;
+                (page.deleted, page.remaining == 0)
+            };
+            *deleted += count;
+            if was_empty {
+                return Ok(());
+            }
+        }
+        let what = "the range is not empty yet, because other clients keep writing keys into it: stop them, and \
+                    delete again";
+        Err(Error::configuration(what, None))
     }
 }
 

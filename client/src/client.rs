@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 use trandb_common::{
     Partitioning, path,
     wire::{
@@ -18,6 +19,7 @@ use crate::{
     call::Call,
     database::Database,
     effect::Effect,
+    guards::InheritedLock,
     request::{Unhedged, admin_request, parse_key, read_request},
     response::{self, AttemptError},
     sender::Sender,
@@ -33,6 +35,11 @@ pub struct Client {
     pub(crate) database: Database,
     /// See [`accepting_partial`](Self::accepting_partial).
     pub(crate) accepts_partial: bool,
+    /// See [`unguarded`](Self::unguarded).
+    pub(crate) is_guarded: bool,
+    pub(crate) inherited_locks: Arc<Vec<InheritedLock>>,
+    /// See [`allowed_in_function`](Self::allowed_in_function).
+    pub(crate) is_allowed_in_function: bool,
 }
 
 impl Client {
@@ -70,6 +77,7 @@ impl Client {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<(Entry, Option<Ttl>)>, Error> {
+        self.refuse_in_function()?;
         let (key, read) = (parse_key(key)?, response::parse_get_with_ttl);
         match self.read(key.as_str(), &path::of_key(&key), read).await {
             // A page is JSON, in which a cut shows.
@@ -87,6 +95,7 @@ impl Client {
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
     ) -> Result<Option<Stat>, Error> {
+        self.refuse_in_function()?;
         let key = parse_key(key)?;
         let request = read_request(Method::HEAD, &path::of_key(&key))?;
         self.send(Some(&key), Effect::Read, request, response::parse_head)
@@ -249,6 +258,27 @@ impl Client {
             self.database = Database::Any;
         }
         self
+    }
+
+    /// Returns the id of the client's database, and asks for it if necessary. A proxy may hide the id.
+    #[doc(hidden)]
+    pub async fn database_id(&self) -> Result<Option<String>, Error> {
+        let mut client = self.clone();
+        if let Database::Any = client.database {
+            client.database = Database::new(None)?;
+        }
+        if client.database.must_ask() {
+            client.limits().await?;
+        }
+        Ok(client.database.id())
+    }
+
+    /// Finishes the background work: the releases of dropped locks, sessions and listings, and the
+    /// [acknowledgements](Self::acknowledge_outcomes). Call it before a program ends. Unfinished work is harmless, since
+    /// all of these expire.
+    pub async fn flush(&self) -> Result<(), Error> {
+        let _ = timeout(self.sender.timeout, self.sender.cleanups.wait_for_all()).await;
+        self.acknowledge_outcomes().await
     }
 
     /// Prepares the call that sends `request`.

@@ -65,6 +65,13 @@ impl Database {
         }
     }
 
+    pub(crate) fn id(&self) -> Option<String> {
+        match self.condition() {
+            Condition::Named(id) => id.to_str().ok().map(str::to_owned),
+            Condition::None | Condition::Ask => None,
+        }
+    }
+
     /// Returns whether the client has to ask for the id, before it sends a write that it may repeat.
     pub(crate) fn must_ask(&self) -> bool {
         matches!(self, Self::Learned(known)

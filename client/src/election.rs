@@ -21,9 +21,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// It is one key. The leader is the client that has created the key under its [`Session`], and the value is the
 /// leader's choice, such as its address. Candidates write nothing while they wait, and win in no particular order.
 ///
-/// A leadership has the guarantees and the limits of a [`Lock`]: a paused leader may still act after its successor was
-/// elected. So a leader's transactions [require the leadership](crate::Transaction::require_leadership), and its
-/// writes to other systems carry the [fencing token](Leadership::fencing_token).
+/// A leadership is a [`Lock`], and [guards](Lock#the-guard) the leader's writes in the same way. Writes to other systems
+/// need its [fencing token](Leadership::fencing_token), since a paused leader may act after its successor was elected.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -53,9 +52,9 @@ pub struct Leader {
     pub version: Version,
 }
 
-/// A won [`Election`]. It ends by [`resign`](Self::resign), or with its session. Dropping it sends nothing.
+/// A won [`Election`]. It ends by [`resign`](Self::resign), by a drop, or with its session.
 #[derive(Debug)]
-#[must_use = "nobody else is elected until the session ends"]
+#[must_use = "the leadership ends when it is dropped"]
 pub struct Leadership {
     pub(crate) lock: Lock,
 }
@@ -71,8 +70,7 @@ impl Client {
 }
 
 impl Election {
-    /// Waits until the caller is the leader, and publishes `value`. It renews `session` meanwhile, and fails like
-    /// [`Session::lock`].
+    /// Waits until the caller is the leader, and publishes `value`. It fails like [`Session::lock`].
     pub async fn campaign(
         &self,
         session: &Session,
@@ -183,7 +181,7 @@ impl Leadership {
 
     /// The version of the election's key. A check of it [requires](crate::Transaction::require) this leadership.
     pub fn version(&self) -> Version {
-        self.lock.version
+        self.lock.version()
     }
 
     /// Whether the leadership certainly lasts at this moment, unless another client has ended it since its last renewal.
@@ -192,13 +190,13 @@ impl Leadership {
         self.lock.is_held()
     }
 
-    /// Renews the session. Returns `false` if the leadership has ended.
+    /// Renews the session now. Returns `false` if the leadership has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
-        self.lock.send_renewal().await
+        self.lock.renew().await
     }
 
-    /// Runs `work` and renews the session meanwhile. Drops `work` and returns `None` as soon as the leadership may have
-    /// ended. `work` may borrow the leadership for its transactions.
+    /// Runs `work`, and guards its writes in any task. Drops `work` and returns `None` as soon as the leadership may
+    /// have ended. `work` may borrow the leadership.
     pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.lock.hold_shared(pin!(work)).await
     }

@@ -47,6 +47,7 @@ pub(crate) const MAY_BE_CUT: &str = "has no Content-Length, so its value may be 
 pub struct Error(Box<Inner>);
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent marks")]
 struct Inner {
     kind: Kind,
     effect: Effect,
@@ -63,6 +64,7 @@ struct Inner {
     has_drawn_id: bool,
     /// Whether the request changes the cluster, and writes no key.
     is_cluster_change: bool,
+    is_moment_lost: bool,
 }
 
 /// The cause of the last attempt's failure.
@@ -91,6 +93,9 @@ pub(crate) enum Kind {
         "the outcome of the write is unknown, and the server may have dropped it by now: read the key before retrying"
     )]
     OutcomeExpired,
+    /// A watch has left out the value of this key.
+    #[error("the value of {0:?} is too large for a watch: read the key")]
+    ValueOmitted(Key),
     /// The lock on this key may have ended during the work under it.
     #[error(
         "the lock {0:?} may have ended while it was in use; the work may have run in part or in full"
@@ -156,6 +161,7 @@ impl Kind {
             | Self::ValueTooLarge(_)
             | Self::InvalidTransaction(_)
             | Self::Aborted(_)
+            | Self::ValueOmitted(_)
             | Self::InvalidLimit { .. } => Outcome::NotCommitted,
             Self::Transport { error, .. } if error.stage == Stage::NotSent => Outcome::NotCommitted,
             Self::Problem(problem, _) => problem.outcome,
@@ -180,6 +186,7 @@ pub(crate) fn may_retry(effect: Effect, failure: &Kind) -> bool {
         Kind::Configuration { .. }
         | Kind::OutcomeExpired
         | Kind::LockLost(_)
+        | Kind::ValueOmitted(_)
         | Kind::InvalidKey(_)
         | Kind::ValueTooLarge(_)
         | Kind::InvalidLimit { .. }
@@ -231,6 +238,7 @@ impl Error {
             is_unmet_condition: false,
             has_drawn_id: false,
             is_cluster_change: false,
+            is_moment_lost: false,
         }))
     }
 
@@ -294,6 +302,12 @@ impl Error {
     /// Marks the failure of a change of the cluster, so that its message speaks of no write.
     pub(crate) fn of_cluster_change(mut self) -> Self {
         self.0.is_cluster_change = true;
+        self
+    }
+
+    /// Marks the failure of a page whose listing has opened a snapshot by itself.
+    pub(crate) fn of_held_listing(mut self) -> Self {
+        self.0.is_moment_lost = self.0.kind.has_code(ErrorCode::CursorExpired);
         self
     }
 
@@ -405,12 +419,13 @@ impl Error {
     }
 
     /// Returns whether a condition failed: the key has another version (412), or a check of a
-    /// transaction failed (409). The write did not happen. The [reason](Self::reason) `session_required` is no
-    /// conflict, since a retry does not change it.
+    /// transaction failed (409). The write did not happen. The [reason](Self::reason) `session_required` and a
+    /// [lost lock](Self::is_lock_lost) are no conflicts, since a retry does not change them.
     pub fn is_conflict(&self) -> bool {
         self.problem()
             .is_some_and(|problem| matches!(problem.status, 409 | 412))
             && self.reason() != Some(Reason::SessionRequired)
+            && !self.is_lock_lost()
     }
 
     /// Returns whether a [`Transaction`](crate::Transaction) failed by its
@@ -421,10 +436,26 @@ impl Error {
         self.0.is_unmet_condition
     }
 
-    /// Returns whether the lock of [`Client::with_lock`](crate::Client::with_lock) may have ended during its work. The
-    /// [outcome](Self::outcome) of that work is unknown.
+    /// Returns whether the server has refused a write in the scope of a lost [lock](crate::Lock#the-guard), or whether
+    /// the lock of [`Client::with_lock`](crate::Client::with_lock) may have ended during its work. The refused write did
+    /// not happen. The [outcome](Self::outcome) of the work is unknown.
     pub fn is_lock_lost(&self) -> bool {
-        matches!(self.0.kind, Kind::LockLost(_))
+        matches!(self.0.kind, Kind::LockLost(_)) || self.0.kind.has_code(ErrorCode::LockLost)
+    }
+
+    /// Returns the keys of the locks because of which the server has refused a write.
+    pub(crate) fn lost_locks(&self) -> impl Iterator<Item = &Key> {
+        let failures = match &self.0.kind {
+            Kind::Problem(_, details) if self.is_lock_lost() => &details.failures[..],
+            _ => &[],
+        };
+        failures.iter().filter_map(|failure| failure.key.as_ref())
+    }
+
+    /// Returns whether the [stream](crate::List::stream) of a listing has lost the moment of its earlier pages. Discard
+    /// its items, and begin again.
+    pub fn is_moment_lost(&self) -> bool {
+        self.0.is_moment_lost
     }
 
     /// Returns whether all endpoints have another [database](crate::ClientBuilder::database) than this client. Its data
@@ -501,7 +532,7 @@ impl Error {
     /// ranges and sessions. The server may stop before it has evaluated all checks.
     pub fn check_failures(&self) -> &[CheckFailure] {
         match &self.0.kind {
-            Kind::Problem(_, details) => &details.failures,
+            Kind::Problem(_, details) if !self.is_lock_lost() => &details.failures,
             _ => &[],
         }
     }
@@ -509,7 +540,7 @@ impl Error {
     /// Returns the [`check_failures`](Self::check_failures) that name a key. A condition has no expected version.
     pub fn failed_checks(&self) -> &[FailedCheck] {
         let failed = self.problem().and_then(|problem| problem.failed.as_deref());
-        failed.unwrap_or_default()
+        failed.filter(|_| !self.is_lock_lost()).unwrap_or_default()
     }
 
     /// Returns the id of a transaction whose outcome is unknown, or that was aborted because no

@@ -1,4 +1,4 @@
-//! The holder's view of a time to live at the server, and its renewal during work.
+//! The holder's view of a time to live at the server, and its renewal.
 
 use std::{
     pin::{Pin, pin},
@@ -19,6 +19,9 @@ use crate::{
 
 /// Delay after a failed renewal.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Delay after a failed renewal of a lease that may have expired.
+const LATE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A short time to live must not make an attempt too short for a distant node.
 const ATTEMPT_LIMIT_MIN: Duration = Duration::from_millis(500);
@@ -105,22 +108,23 @@ impl Lease {
         })
     }
 
-    /// Runs `work` until the lease may have expired. `renew` [extends](Self::extend) the lease, or returns `false`.
-    pub(crate) async fn hold<T, F: Future<Output = Result<bool, Error>>>(
-        &self,
-        renew: impl Fn() -> F,
-        work: Pin<&mut impl Future<Output = T>>,
-    ) -> Option<T> {
+    pub(crate) fn is_unknown(&self) -> bool {
+        *self.state.borrow() == State::Unknown
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        *self.state.borrow() == State::Ended
+    }
+
+    pub(crate) async fn wait_for_end(&self) {
         let mut states = self.state.subscribe();
-        let is_unknown = *states.borrow() == State::Unknown;
-        if is_unknown && !Box::pin(renew()).await.is_ok_and(|is_alive| is_alive) {
-            return None;
-        }
-        let ended = pin!(states.wait_for(|state| *state == State::Ended));
-        let expired = pin!(self.wait_for_expiry());
-        // Boxed, so that the caller's future stays small.
-        let refused = Box::pin(self.renew_until_refused(renew));
-        let race = pin!(select(select(select(ended, expired), refused), work));
+        drop(states.wait_for(|state| *state == State::Ended).await);
+    }
+
+    /// Runs `work` until the lease may have expired.
+    pub(crate) async fn hold<T>(&self, work: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        let (ended, expired) = (pin!(self.wait_for_end()), pin!(self.wait_for_expiry()));
+        let race = pin!(select(select(ended, expired), work));
         match run_while(|| self.is_held(), race).await? {
             Either::Left(_) => None,
             // Work that blocks its thread can end after the lease.
@@ -134,22 +138,27 @@ impl Lease {
         }
     }
 
-    async fn renew_until_refused<F: Future<Output = Result<bool, Error>>>(
+    /// Renews the lease until it ends. `renew` [extends](Self::extend) the lease, or returns `false`.
+    pub(crate) async fn renew_until_end<F: Future<Output = Result<bool, Error>>>(
         &self,
         renew: impl Fn() -> F,
     ) {
-        while let Some(at) = self.renewed_at() {
-            at.sleep_until_age(self.renewal_age()).await;
-            loop {
-                match renew().await {
-                    Ok(true) => break,
-                    Ok(false) => return,
-                    Err(error) if error.is_wrong_database() => {
-                        tracing::warn!(%error, "a lock or a session cannot be renewed");
-                        return;
-                    }
-                    Err(_) => sleep(RETRY_DELAY).await,
+        loop {
+            if let Some(at) = self.renewed_at() {
+                at.sleep_until_age(self.renewal_age()).await;
+            }
+            if self.has_ended() {
+                return;
+            }
+            match renew().await {
+                Ok(true) => {}
+                Ok(false) => return self.end(),
+                Err(error) if error.is_wrong_database() => {
+                    tracing::warn!(%error, "a lock, a session or a snapshot cannot be renewed");
+                    return self.end();
                 }
+                Err(_) if self.is_held() => sleep(RETRY_DELAY).await,
+                Err(_) => sleep(LATE_RETRY_DELAY).await,
             }
         }
     }

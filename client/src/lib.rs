@@ -59,28 +59,27 @@
 //! [`Election`] chooses one leader among sessions. A [`StaleReader`] reads from a cluster that has no majority.
 //! A [`Queue`] and a [`PeriodicJob`] commit the writes of each job once, and a [`RateLimit`] counts calls.
 //!
-//! The client caches no values, and renews nothing in the background. Any node of a cluster serves any key. A client
-//! with several [endpoints](ClientBuilder::endpoint) finds the leaders among them, which saves a hop.
+//! The client caches no values. Its background tasks renew and release locks and sessions, and acknowledge outcomes.
+//! [`Client::flush`] waits for them before a program ends. Any node of a cluster serves any key. A client with several
+//! [endpoints](ClientBuilder::endpoint) finds the leaders among them, which saves a hop.
 //!
 //! # Errors and the outcome of writes
 //!
 //! A failed write either certainly did not happen, or may have happened: [`Error::outcome`] and the
-//! message say which. A write with an unknown outcome is never retried silently. Reads,
-//! transactions, additions, appends and [`idempotent`](Put::idempotent) writes are retried: these writes
-//! carry an id, and the server runs them once. If no response arrives, the client aborts them.
-//! Their outcome is unknown only if no server can be reached at all; [`Error::transaction_id`] then
-//! identifies the transaction.
+//! message say which. Every write carries an id, and the server runs it once. So the client retries writes like reads.
+//! If no response arrives, the client aborts the write. Its outcome is unknown only if no server can be reached at all;
+//! [`Error::transaction_id`] then identifies it.
 //!
-//! | cause of the failure | outcome of the write | retried automatically |
+//! | cause of the failure | outcome of the attempt | retried automatically |
 //! |---|---|---|
 //! | invalid key or value | did not happen | no |
-//! | no connection | did not happen | reads and writes |
+//! | no connection | did not happen | yes |
 //! | a refused certificate | did not happen | only at the other endpoints |
-//! | 503 or 408 from TranDB | did not happen | reads and writes |
+//! | 503 or 408 from TranDB | did not happen | yes |
 //! | another 4xx or 507 from TranDB | did not happen | no |
-//! | 504 from TranDB | unknown | reads |
-//! | 408, 429, 502, 503 or 504 from a proxy | unknown | reads |
-//! | broken connection or timeout | unknown | reads |
+//! | 504 from TranDB | unknown | unless the write is [without an id](Put::without_id) |
+//! | 408, 429, 502, 503 or 504 from a proxy | unknown | unless the write is without an id |
+//! | broken connection or timeout | unknown | unless the write is without an id |
 //! | any other response | unknown | no |
 //!
 //! [`patterns`] shows three ways to write that survive all of these.
@@ -114,9 +113,13 @@ mod endpoint;
 mod entry;
 mod error;
 mod failures;
+mod guarded_write;
+mod guards;
 mod hedge_budget;
+mod held_snapshot;
 mod jobs;
 mod json;
+mod keeper;
 mod key_batch;
 mod key_waiter;
 mod leader_cache;
@@ -145,7 +148,6 @@ mod transaction_status;
 mod transport;
 pub mod tuple;
 mod update;
-mod warnings;
 mod watch;
 mod write;
 mod write_age;
@@ -187,14 +189,16 @@ pub use trandb_common::{
         sessions::{ListedSession, SessionPage},
         snapshots::{ListedSnapshot, SnapshotList},
         transaction::{CheckFailure, FailedCheck},
-        watch::{Change, ChangeOp},
+        watch::ChangeOp,
     },
 };
 pub use transaction::{Committed, RunTransaction, Transaction};
 pub use transaction_status::TransactionStatus;
 pub use transport::{BodyStream, HttpTransport, TowerTransport, Transport, TransportError};
 pub use update::{KeyUpdate, SetTtl};
-pub use watch::{FullWatch, FullWatchEvent, Watch, WatchEvent, WatchEventKind, WatchStream};
+pub use watch::{
+    Change, FullWatch, FullWatchEvent, Watch, WatchEvent, WatchEventKind, WatchStream,
+};
 pub use write::{Delete, Put};
 
 /// The version of this client.

@@ -1,6 +1,9 @@
 //! The keys of a prefix or a range: listed, read, counted or deleted.
 
-use std::pin::Pin;
+use std::{
+    pin::Pin,
+    sync::{Arc, OnceLock},
+};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -12,26 +15,30 @@ use trandb_common::{
 };
 
 use crate::{
-    Client, DeletedKeys, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, ListPage, ListedKey,
-    RangeEntry, RangePage,
+    Client, DeletedKeys, Error, InvalidKey, Key, KeyCount, KeyInfo, KeyPage, KeyRange, ListPage,
+    ListedKey, RangeEntry, RangePage,
     effect::Effect,
     error::Kind,
+    held_snapshot::{HOLD_TIME, HeldSnapshot},
     request::{build_request, invalid_key},
     response::{self, AttemptError},
 };
 
 pub(crate) const VALUES: &str = "/values";
+const COUNT: &str = "/count";
 
 /// A request for a listing, made by [`Client::list`].
 ///
-/// Listings are not transactional. A key written or deleted while pages are fetched may or may not
-/// appear. A key that exists the whole time appears exactly once. A decision that depends on all keys
-/// of a range needs [`Transaction::get_range`](crate::Transaction::get_range). All pages of a
-/// [snapshot's listing](crate::Snapshot::list) show one moment.
+/// A page, a count and a whole stream each show one moment, unless [`consistent`](Self::consistent) is off. A write
+/// that depends on all keys of a range needs [`Transaction::get_range`](crate::Transaction::get_range).
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited or streamed"]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are independent options"
+)]
 pub struct List {
-    client: Client,
+    pub(crate) client: Client,
     prefix: String,
     after: Option<Result<Key, InvalidKey>>,
     pub(crate) limit: Option<usize>,
@@ -41,6 +48,9 @@ pub struct List {
     consistent: bool,
     session_ttl: bool,
     snapshot: Option<SnapshotId>,
+    /// The snapshot of [`hold`](Self::hold), once a page has opened it. Clones share it.
+    held: Option<Arc<OnceLock<HeldSnapshot>>>,
+    pub(crate) deletes_with_ids: bool,
 }
 
 impl Client {
@@ -72,16 +82,18 @@ impl Client {
             start: None,
             end: None,
             reverse: false,
-            consistent: false,
+            consistent: true,
             session_ttl: false,
             snapshot: None,
+            held: None,
+            deletes_with_ids: true,
         }
     }
 }
 
 impl List {
     pub(crate) fn in_snapshot(mut self, snapshot: SnapshotId) -> Self {
-        self.snapshot = Some(snapshot);
+        (self.client, self.snapshot) = (self.client.allowed_in_function(), Some(snapshot));
         self
     }
 
@@ -110,10 +122,23 @@ impl List {
         self
     }
 
-    /// Reads a [`page`](Self::page) or a [`count`](Self::count) at one moment. The result says whether that
-    /// succeeded: in a cluster without snapshots it does not while the selected keys keep changing.
-    pub fn consistent(mut self) -> Self {
-        self.consistent = true;
+    /// With `false`, the result may mix several moments, and no snapshot is opened. That suits a long scan of a busy
+    /// database. A key that exists the whole time still appears exactly once.
+    pub fn consistent(mut self, is_consistent: bool) -> Self {
+        self.consistent = is_consistent;
+        self
+    }
+
+    /// Makes the pages of this listing and of its clones show the moment of the first page, as a
+    /// [`stream`](Self::stream) does. Their snapshot ends when all clones are dropped.
+    pub fn hold(mut self) -> Self {
+        self.held = Some(Arc::default());
+        self
+    }
+
+    /// Makes [`delete_all`](Self::delete_all) delete [page by page](Self::delete_page), without ids.
+    pub fn without_id(mut self) -> Self {
+        self.deletes_with_ids = false;
         self
     }
 
@@ -137,6 +162,9 @@ impl List {
     /// Returns all keys of the listing. Pages are fetched on demand and held one at a time, with
     /// 1,000 keys each unless [`limit`](Self::limit) is set. The stream ends after its first error.
     ///
+    /// All keys are of one moment. For more than one page the server opens a snapshot. The client renews it until the
+    /// stream ends or is dropped. If the server cannot keep it, the error [is a lost moment](Error::is_moment_lost).
+    ///
     /// ```
     /// # use trandb_client::Client;
     /// use futures_util::TryStreamExt;
@@ -159,9 +187,9 @@ impl List {
     /// Like [`stream`](Self::stream), with the time to live of each key.
     pub fn stream_with_ttl(mut self) -> impl Stream<Item = Result<KeyInfo, Error>> + Send + Unpin {
         self.limit.get_or_insert(LIST_LIMIT_MAX);
-        stream_pages(self, |list| async move {
+        stream_pages(self.hold(), |list| async move {
             let page = list.page().await?;
-            Ok((page.keys, page.next.map(|next| list.after(next))))
+            Ok((page.keys, list.rest(page.next).await))
         })
     }
 
@@ -191,20 +219,58 @@ impl List {
     }
 
     async fn fetch_page(&self, target: &str) -> Result<KeyPage, Error> {
-        let parse = |response: &_| self.parse_keys(response);
-        self.client.read(&self.prefix, target, parse).await
+        let page = self
+            .read(target, |response| self.parse_keys(response))
+            .await?;
+        self.keep_open(page.snapshot);
+        Ok(page)
+    }
+
+    async fn read<A>(
+        &self,
+        target: &str,
+        parse: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
+    ) -> Result<A, Error> {
+        self.client.refuse_in_function()?;
+        let result = self.client.read(&self.prefix, target, parse).await;
+        match self.held_snapshot() {
+            Some(_) => result.map_err(Error::of_held_listing),
+            None => result,
+        }
+    }
+
+    fn held_snapshot(&self) -> Option<SnapshotId> {
+        Some(self.held.as_ref()?.get()?.id())
+    }
+
+    /// Renews the snapshot that a page has opened.
+    fn keep_open(&self, opened: Option<SnapshotId>) {
+        if let (Some(held), Some(id), None) = (&self.held, opened, self.snapshot) {
+            held.get_or_init(|| HeldSnapshot::new(&self.client, id));
+        }
+    }
+
+    /// Returns the listing of the keys after `next`. After the last page it closes the listing's snapshot instead.
+    async fn rest(self, next: Option<Key>) -> Option<Self> {
+        if let Some(next) = next {
+            return Some(self.after(next));
+        }
+        Arc::into_inner(self.held?)?.into_inner()?.close().await;
+        None
     }
 
     /// Returns one page of keys with their values, at one moment. A page may be shorter than the limit: only
     /// [`RangePage::next`] says whether it is the last.
     pub async fn values(&self) -> Result<RangePage, Error> {
         let target = self.target(VALUES, false)?;
-        let parse = |response: &_| self.parse_values(response);
-        self.client.read(&self.prefix, &target, parse).await
+        let page = self
+            .read(&target, |response| self.parse_values(response))
+            .await?;
+        self.keep_open(page.snapshot);
+        Ok(page)
     }
 
-    /// Like [`stream`](Self::stream), with the value of each key. Outside a snapshot, two [pages](Self::values) are
-    /// two moments.
+    /// Like [`stream`](Self::stream), with the value of each key.
     ///
     /// ```no_run
     /// use futures_util::TryStreamExt;
@@ -217,48 +283,59 @@ impl List {
     /// # }
     /// ```
     pub fn stream_values(self) -> impl Stream<Item = Result<RangeEntry, Error>> + Send + Unpin {
-        stream_pages(self, |list| async move {
+        stream_pages(self.hold(), |list| async move {
             let page = list.values().await?;
-            Ok((page.values, page.next.map(|next| list.after(next))))
+            Ok((page.values, list.rest(page.next).await))
         })
     }
 
     /// Counts the selected keys, whatever the limit.
     pub async fn count(&self) -> Result<KeyCount, Error> {
-        let (target, parse) = (self.count_target()?, response::parse_json);
-        self.client.read(&self.prefix, &target, parse).await
+        self.read(&self.count_target()?, response::parse_json).await
     }
 
     /// Deletes the first page of the selected keys in one transaction: 1,000 keys, unless a limit is set. An empty
     /// prefix selects all keys.
     ///
-    /// The request has no id, so a proxy's retry deletes a second page. [`Client::delete_range`] is safe from that.
+    /// The request has no id, so a proxy's retry deletes a second page. [`delete_all`](Self::delete_all) is safe from
+    /// that.
     pub async fn delete_page(&self) -> Result<DeletedKeys, Error> {
+        self.range_to_delete()?;
+        let plain = Self {
+            consistent: true,
+            held: None,
+            ..self.clone()
+        };
+        let request = http::Request::delete(plain.target(path::KEYS, true)?);
+        let mut request = build_request(request, Bytes::new())?;
+        let (key, write) = (
+            Key::new(&self.prefix).ok(),
+            self.client.guard(&mut request).await?,
+        );
+        let sent = self
+            .client
+            .send(key.as_ref(), Effect::Write, request, response::parse_json);
+        write.finish(sent.await)
+    }
+
+    pub(crate) fn range_to_delete(&self) -> Result<KeyRange, Error> {
         if self.snapshot.is_some() {
             let what = "a snapshot is read-only: delete by a listing of the client";
             return Err(Error::configuration(what, None));
         }
-        self.client.warn_if_in_function();
-        let request = http::Request::delete(self.target(path::KEYS, true)?);
-        let request = build_request(request, Bytes::new())?;
-        let key = Key::new(&self.prefix).ok();
-        self.client
-            .send(key.as_ref(), Effect::Write, request, response::parse_json)
-            .await
-    }
-
-    /// Deletes all selected keys [page by page](Self::delete_page), and returns their number. Keys that are created
-    /// meanwhile may stay. An error concerns only its page: another call deletes the rest.
-    pub async fn delete_all(mut self) -> Result<u64, Error> {
-        let mut deleted = 0;
-        loop {
-            let page = self.delete_page().await?;
-            deleted += page.deleted;
-            let Some(next) = page.next else {
-                return Ok(deleted);
-            };
-            self.after = Some(Ok(next));
+        if self.reverse {
+            let what = "nothing was sent: a deletion has no reverse order";
+            return Err(Error::configuration(what, None));
         }
+        let bound = |bound: &Option<_>| bound.clone().transpose().map_err(invalid_key);
+        let mut range = KeyRange::prefix(&self.prefix);
+        (range.start, range.after, range.end) =
+            (bound(&self.start)?, bound(&self.after)?, bound(&self.end)?);
+        if range == KeyRange::default() {
+            // The least key: the server refuses a deletion without any bound.
+            range.start = Key::new("\0").ok();
+        }
+        Ok(range)
     }
 
     pub(crate) fn parse_keys(&self, response: &Response<Bytes>) -> Result<KeyPage, AttemptError> {
@@ -291,7 +368,7 @@ impl List {
             limit: None,
             ..self.clone()
         };
-        unlimited.target("/count", false)
+        unlimited.target(COUNT, false)
     }
 
     /// Builds the path and query. `all` confirms the deletion of all keys.
@@ -324,13 +401,20 @@ impl List {
         }
         for (name, is_set) in [
             ("reverse", self.reverse),
-            ("consistent", self.consistent && !has_values),
             ("session_ttl", self.session_ttl),
             ("all", all),
         ] {
             query.extend(is_set.then(|| format!("{name}=true")));
         }
-        query.extend(self.snapshot.map(|id| format!("snapshot={id}")));
+        query.extend(match self.snapshot.or(self.held_snapshot()) {
+            Some(id) => Some(format!("snapshot={id}")),
+            // A page of values is always of one moment.
+            None if !self.consistent => (!has_values).then(|| "consistent=false".to_owned()),
+            None if self.held.is_some() && path != COUNT => {
+                Some(format!("hold={}", HOLD_TIME.as_secs()))
+            }
+            None => None,
+        });
         let question_mark = if query.is_empty() { "" } else { "?" };
         Ok(format!("{path}{question_mark}{}", query.join("&")))
     }

@@ -1,43 +1,74 @@
-//! Finds programs that compile and run, but most likely do something other than their author meant.
+//! Refuses programs that compile, but do something other than their author meant.
 
-use std::sync::Arc;
+use std::{
+    cell::Cell,
+    sync::{Arc, atomic::Ordering},
+};
 
 use trandb_common::predicate::{Predicates, ValueTest};
 
-use crate::{Client, Mutation, TransactionOps, Update, warnings::Mistake};
+use crate::{Client, Error, Key, Mutation, TransactionOps, Update};
+
+const ZERO_BOUND: &str = "nothing was sent: the checks of a commit see the data before its writes, so a bound of 0 \
+    lets a subtraction go below 0: check for at least the amount that is subtracted";
+
+const CALL_IN_FUNCTION: &str = "nothing was written: a read or a write through the client is no part of the \
+    transaction whose closure makes it: use the closure's `tx`, or a second client for a call outside the transaction";
 
 tokio::task_local! {
-    /// The identity of the client whose transaction's function is running.
-    static IN_FUNCTION_OF: usize;
+    /// The identity of the client whose transaction's function is running, and whether the function has used it.
+    static FUNCTION: (usize, Cell<bool>);
 }
 
 impl Client {
-    /// Runs the function of one of this client's transactions.
-    pub(crate) fn run_function<F: Future>(
+    /// Runs the function of one of this client's transactions. Fails if the function has ignored a
+    /// [refusal](Self::refuse_in_function).
+    pub(crate) async fn run_function<T, E: From<Error>>(
         &self,
-        function: F,
-    ) -> impl Future<Output = F::Output> + use<F> {
-        IN_FUNCTION_OF.scope(self.identity(), function)
+        function: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let checked = async {
+            let value = function.await?;
+            if FUNCTION.with(|(_, has_used_client)| has_used_client.get()) {
+                return Err(Error::configuration(CALL_IN_FUNCTION, None).into());
+            }
+            Ok(value)
+        };
+        FUNCTION
+            .scope((self.identity(), Cell::new(false)), checked)
+            .await
     }
 
-    /// Warns if a write comes from the function of one of this client's transactions.
-    pub(crate) fn warn_if_in_function(&self) {
-        if IN_FUNCTION_OF.try_with(|client| *client == self.identity()) == Ok(true) {
-            self.sender.warned.warn_of(Mistake::WriteInFunction);
+    /// Fails if the caller is the function of one of this client's transactions.
+    pub(crate) fn refuse_in_function(&self) -> Result<(), Error> {
+        let checked = FUNCTION.try_with(|(client, has_used_client)| {
+            if *client != self.identity() || self.is_allowed_in_function {
+                return Ok(());
+            }
+            has_used_client.set(true);
+            Err(Error::configuration(CALL_IN_FUNCTION, None))
+        });
+        checked.unwrap_or(Ok(()))
+    }
+
+    /// Returns a clone for the calls that belong in a transaction's function, such as the reads of the transaction.
+    pub(crate) fn allowed_in_function(&self) -> Self {
+        Self {
+            is_allowed_in_function: true,
+            ..self.clone()
         }
     }
 
-    /// Warns of "at least 0" beside a subtraction. That bound is meant for the result, but tests the old value.
-    pub(crate) fn warn_of_zero_bound(&self, operations: &TransactionOps, predicates: &Predicates) {
-        let subtracts_from = |bounded| {
-            operations.writes.iter().any(|write| {
-                matches!(write, Mutation::Update { key, update: Update::Add(..0), .. } if key == bounded)
-            })
-        };
-        if predicates.conditions.iter().any(|condition| {
-            matches!(condition.test, ValueTest::Between(0, _)) && subtracts_from(&condition.key)
-        }) {
-            self.sender.warned.warn_of(Mistake::ZeroBound);
+    /// Warns through `tracing`, once for each client. A drop cannot return an error.
+    pub(crate) fn warn_of_dropped_writes(&self) {
+        if !self
+            .sender
+            .has_warned_of_dropped_writes
+            .swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                "a transaction with writes was dropped, so nothing was written: end it with `commit` or `rollback`"
+            );
         }
     }
 
@@ -46,102 +77,56 @@ impl Client {
     }
 }
 
+/// Refuses "at least 0" beside a subtraction, unless a stricter check covers the key. That bound is meant for the
+/// result, but tests the old value.
+pub(crate) fn refuse_zero_bound(
+    operations: &TransactionOps,
+    predicates: &Predicates,
+) -> Result<(), Error> {
+    let has_only_zero_bound = |key: &Key| {
+        let conditions = predicates.conditions.iter().filter(|it| it.key == *key);
+        let mut tests = conditions.map(|it| &it.test);
+        tests
+            .clone()
+            .any(|test| matches!(test, ValueTest::Between(0, _)))
+            && !tests.any(|test| matches!(test, ValueTest::Between(1.., _) | ValueTest::Equals(_)))
+            && !operations.checks.iter().any(|check| check.key == *key)
+    };
+    let is_mistake = operations.writes.iter().any(|write| {
+        matches!(write, Mutation::Update { key, update: Update::Add(..0), .. } if has_only_zero_bound(key))
+    });
+    if is_mistake {
+        return Err(Error::configuration(ZERO_BOUND, None));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use futures_util::FutureExt as _;
-    use http::{Request, Response};
-    use trandb_common::predicate::KeyCondition;
 
     use super::*;
-    use crate::{Endpoint, Error, Key, RetryPolicy, Transport, TransportError};
-
-    struct Unreachable;
-
-    impl Transport for Unreachable {
-        async fn send(
-            &self,
-            _: &Endpoint,
-            _: Request<Bytes>,
-        ) -> Result<Response<Bytes>, TransportError> {
-            Err(TransportError::not_sent("no server"))
-        }
-    }
-
-    /// Runs `program` with a new client, and asserts that only the `expected` warning comes.
-    async fn assert_warning(
-        expected: Option<Mistake>,
-        program: impl AsyncFnOnce(&Client) -> Result<(), Error>,
-    ) {
-        let builder = Client::builder().retries(RetryPolicy::none());
-        let client = builder.transport(Unreachable).build().unwrap();
-        let _ = program(&client).await;
-        let bits = expected.map_or(0, |mistake| 1 << mistake as u8);
-        assert_eq!(client.sender.warned.bits(), bits);
-    }
 
     #[tokio::test]
-    async fn zero_bound_warns_only_in_a_plain_commit() {
-        for (least, expected) in [(0, Some(Mistake::ZeroBound)), (5, None)] {
-            let (key, update) = (Key::new("k").unwrap(), Update::Add(-5));
-            let (mut operations, mut predicates) =
-                (TransactionOps::default(), Predicates::default());
-            let test = ValueTest::Between(least, i64::MAX);
-            predicates
-                .conditions
-                .push(KeyCondition::new(0, key.clone(), test));
-            operations.writes.push(Mutation::Update {
-                key,
-                update,
-                ttl: None,
-            });
-            let commit = async |client: &Client| {
-                client
-                    .commit_under_new_id(&operations, &predicates)
-                    .await
-                    .map(drop)
-            };
-            assert_warning(expected, commit).await;
-        }
-        assert_warning(None, async |client| {
-            let tx = client.begin();
-            tx.require_at_least("k", 0)?;
-            tx.add("k", -5)?;
-            tx.commit().await.map(drop)
-        })
-        .await;
-    }
-
-    #[tokio::test]
-    async fn only_a_write_on_the_client_warns_in_a_function() {
-        assert_warning(Some(Mistake::WriteInFunction), async |client| {
+    async fn only_a_dropped_manual_transaction_warns() -> Result<(), Error> {
+        let client = Client::builder().build()?;
+        let has_warned = || {
             client
-                .transaction(|_| async { client.delete("k").await })
-                .await
-        })
-        .await;
-        assert_warning(None, async |client| {
-            client.transaction(|tx| async move { tx.delete("k") }).await
-        })
-        .await;
-    }
-
-    #[tokio::test]
-    async fn only_a_dropped_manual_transaction_warns() {
-        assert_warning(Some(Mistake::DroppedWrites), async |client| {
-            client.begin().delete("k")
-        })
-        .await;
-        assert_warning(None, async |client| {
-            let tx = client.begin();
+                .sender
+                .has_warned_of_dropped_writes
+                .load(Ordering::Relaxed)
+        };
+        let tx = client.begin();
+        tx.delete("k")?;
+        tx.rollback();
+        let cancelled = client.transaction(|tx| async move {
             tx.delete("k")?;
-            tx.rollback();
-            let cancelled = client.transaction(|tx| async move {
-                tx.delete("k")?;
-                std::future::pending().await
-            });
-            cancelled.into_future().now_or_never().unwrap_or(Ok(()))
-        })
-        .await;
+            std::future::pending::<Result<(), Error>>().await
+        });
+        assert!(cancelled.into_future().now_or_never().is_none());
+        assert!(!has_warned());
+        client.begin().delete("k")?;
+        assert!(has_warned());
+        Ok(())
     }
 }

@@ -1,8 +1,9 @@
-//! Acknowledgements of received responses. They travel with later commits and let the server forget
-//! the transactions' outcomes early.
+//! Acknowledgements of received responses. They let the server forget the outcomes of writes early. They travel with
+//! the next commit, or else in a request of their own.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
+use tokio::time::Instant;
 use trandb_common::{Key, TransactionId, wire::transaction::Acknowledged};
 
 use crate::mutex::Mutex;
@@ -14,6 +15,9 @@ const PENDING_MAX: usize = 1024;
 /// Upper bound of acknowledgements in one request.
 const BATCH_MAX: usize = 64;
 
+/// The longest wait of an acknowledgement for a commit or a full batch.
+const DELAY_MAX: Duration = Duration::from_secs(2);
+
 /// Acknowledgements that have not been sent.
 #[derive(Debug, Default)]
 pub(crate) struct PendingAcks(Mutex<Queues>);
@@ -23,6 +27,8 @@ struct Queues {
     waiting: VecDeque<(TransactionId, Key)>,
     /// The latest [`PENDING_MAX`] transactions that are never acknowledged.
     withheld: VecDeque<TransactionId>,
+    /// The time at which a task sends all waiting acknowledgements.
+    due: Option<Instant>,
 }
 
 impl PendingAcks {
@@ -37,7 +43,9 @@ impl PendingAcks {
     }
 
     pub(crate) fn add(&self, id: TransactionId, home: Key) {
-        let Queues { waiting, withheld } = &mut *self.0.lock();
+        let Queues {
+            waiting, withheld, ..
+        } = &mut *self.0.lock();
         if withheld.contains(&id) {
             return;
         }
@@ -49,6 +57,13 @@ impl PendingAcks {
 
     pub(crate) fn has_full_batch(&self) -> bool {
         self.0.lock().waiting.len() >= BATCH_MAX
+    }
+
+    /// Returns the time at which the caller must send the waiting acknowledgements, unless a task will already do so.
+    pub(crate) fn schedule(&self) -> Option<Instant> {
+        let (mut queues, now) = (self.0.lock(), Instant::now());
+        let is_needed = !queues.waiting.is_empty() && queues.due.is_none_or(|due| due <= now);
+        is_needed.then(|| *queues.due.insert(now + DELAY_MAX))
     }
 
     /// Takes the acknowledgements for the next request. If that is lost, the outcomes simply

@@ -4,7 +4,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -18,7 +18,9 @@ use crate::{
     attempt::{Attempt, Standstill},
     balancer::Balancer,
     clock::{Clock, run_while},
+    guards::Guards,
     hedge_budget::HedgeBudget,
+    keeper::InFlight,
     leader_cache::{LOOKUP_TIMEOUT, LeaderCache},
     lock_queues::LockQueues,
     pending_acks::PendingAcks,
@@ -28,7 +30,6 @@ use crate::{
     token::Token,
     transaction_ids::TransactionIds,
     transport::DynTransport,
-    warnings::Warned,
     write_age::{UnsettledWrites, WriteAge},
 };
 
@@ -52,9 +53,12 @@ pub(crate) struct Sender {
     pub(crate) pending_acks: PendingAcks,
     pub(crate) unsettled: UnsettledWrites,
     pub(crate) lock_queues: LockQueues,
+    pub(crate) guards: Guards,
+    /// The releases and acknowledgements that run in the background.
+    pub(crate) cleanups: InFlight,
     /// `None` with a transport of the caller.
     pub(crate) slash_guard: Option<SlashGuard>,
-    pub(crate) warned: Warned,
+    pub(crate) has_warned_of_dropped_writes: AtomicBool,
     pub(crate) clock: Clock,
 }
 

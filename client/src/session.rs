@@ -1,6 +1,10 @@
 //! Sessions: keys that last as long as their owner.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use http::Request;
@@ -12,6 +16,7 @@ use trandb_common::{
 use crate::{
     Client, Error, Reason, SessionId,
     effect::Effect,
+    keeper::Keeper,
     lease::Lease,
     request::{admin_request, build_request, open_request, parse_ttl},
     response,
@@ -19,8 +24,8 @@ use crate::{
 
 /// A session. One transaction deletes all keys that were [written under it](crate::Put::session) when it ends.
 ///
-/// It ends by [`close`](Self::close), or when its time to live passes without a renewal. Nothing renews it in the
-/// background, and dropping it sends nothing.
+/// A background task renews it. It ends by [`close`](Self::close), or when its time to live passes without a renewal.
+/// The task also closes it once the session and all of its locks are dropped.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -34,11 +39,13 @@ use crate::{
 /// # }
 /// ```
 #[derive(Debug)]
-#[must_use = "the session ends unless it is renewed"]
+#[must_use = "the session ends when it is dropped"]
 pub struct Session {
     pub(crate) client: Client,
     id: SessionId,
     pub(crate) lease: Lease,
+    /// Shared with the session's locks.
+    keeper: Arc<OnceLock<Keeper>>,
 }
 
 impl Client {
@@ -71,16 +78,21 @@ impl Client {
             .await?;
         let session = self.session_by_id(opened.session);
         session.lease.extend(sent_at);
+        session.start_keeper(true);
         Ok(session)
     }
 
     /// Returns the session that has this [id](Session::id), for example in another process. It sends nothing. Only
     /// tokens with the opener's name, and admins, may renew it, close it or write under it.
+    ///
+    /// This handle renews the session from its first [`hold`](Session::hold) or lock on. Dropping it leaves the session
+    /// open.
     pub fn session_by_id(&self, id: SessionId) -> Session {
         Session {
             client: self.clone(),
             id,
             lease: Lease::new(id.ttl().into()),
+            keeper: Arc::default(),
         }
     }
 }
@@ -107,7 +119,7 @@ impl Session {
         self.lease.time_left()
     }
 
-    /// Begins the time to live again. Returns `false` if the session has ended.
+    /// Renews the session now. Returns `false` if the session has ended.
     pub async fn renew(&self) -> Result<bool, Error> {
         match self.send_renewal().await {
             Err(error) if error.reason() == Some(Reason::SessionEnded) => Ok(false),
@@ -138,19 +150,31 @@ impl Session {
         renewed.map(drop)
     }
 
-    /// Runs `work` and renews the session meanwhile. Drops `work` and returns `None` as soon as the session may have
-    /// expired. If another process closes the session, the next renewal notices that.
+    /// Runs `work`. Drops `work` and returns `None` as soon as the session may have expired. If another process closes
+    /// the session, the next renewal notices that.
     ///
     /// After [`Client::session_by_id`], `work` begins only once a renewal has succeeded.
     pub async fn hold<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        self.lease.hold(|| self.renew(), pin!(work)).await
+        if self.lease.is_unknown() {
+            Box::pin(self.send_renewal()).await.ok()?;
+        }
+        self.start_keeper(false);
+        self.lease.hold(pin!(work)).await
+    }
+
+    /// Stops the renewals, and leaves the session open for [another handle](Client::session_by_id). Its locks count as
+    /// lost.
+    pub fn detach(self) -> SessionId {
+        self.lease.end();
+        self.id
     }
 
     /// Ends the session, and returns once its keys are deleted. It also succeeds if the session had ended. Work that
-    /// [holds](crate::Lock::hold) one of its locks is dropped.
+    /// [holds](crate::Lock::hold) one of its locks is dropped. The locks no longer guard the caller's writes.
     ///
     /// After an error the session ends with its time to live at the latest.
     pub async fn close(self) -> Result<(), Error> {
+        self.client.sender.guards.disown_locks_of(self.id);
         self.lease.end();
         let request = Request::delete(format!("/sessions/{}", self.id));
         let (request, effect) = (
@@ -162,12 +186,31 @@ impl Session {
             .await
     }
 
-    /// Returns another handle that shares the lease. It is not public, so that `work` cannot close its own session.
+    /// Starts the renewals, unless they run already.
+    pub(crate) fn start_keeper(&self, closes_after_drop: bool) {
+        self.keeper.get_or_init(|| {
+            // These handles must not keep the keeper alive.
+            let [renewed, closed] = [(); 2].map(|()| Self {
+                keeper: Arc::default(),
+                ..self.share()
+            });
+            let renewals = async move { renewed.lease.renew_until_end(|| renewed.renew()).await };
+            let close = async move {
+                if closes_after_drop && !closed.lease.has_ended() {
+                    drop(closed.close().await);
+                }
+            };
+            Keeper::spawn(&self.client.sender.cleanups, renewals, close)
+        });
+    }
+
+    /// Returns another handle of the session. It is not public, so that `work` cannot close its own session.
     pub(crate) fn share(&self) -> Self {
         Self {
             client: self.client.clone(),
             id: self.id,
             lease: self.lease.clone(),
+            keeper: Arc::clone(&self.keeper),
         }
     }
 }

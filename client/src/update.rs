@@ -20,9 +20,6 @@ use crate::{
 type Decoder<T> = fn(Option<Bytes>) -> Option<T>;
 
 /// An update of one key. It is sent when it is awaited, and returns the new value.
-///
-/// An addition or an append carries an id, so a repeated request does not run again. After each 64 such writes
-/// the client [acknowledges](Client::acknowledge_outcomes) their outcomes in the background.
 #[derive(Debug, Clone)]
 #[must_use = "nothing is sent until it is awaited"]
 pub struct KeyUpdate<T> {
@@ -68,7 +65,6 @@ impl Client {
         least: i64,
     ) -> KeyUpdate<i64> {
         self.update(key, "/max", least.to_string(), decode_integer)
-            .without_id()
     }
 
     /// Appends `suffix` to the value of `key`, and returns the whole value. The result can be `None` only after
@@ -90,7 +86,6 @@ impl Client {
     ) -> KeyUpdate<T> {
         let mut write = KeyWrite::new(self, key);
         write.body = operand.try_into().map_err(Into::into);
-        write.id = WriteId::New;
         KeyUpdate {
             write,
             action,
@@ -130,8 +125,7 @@ impl<T> KeyUpdate<T> {
         self
     }
 
-    /// Gives the update an id, like [`Put::idempotent`](crate::Put::idempotent). Additions and appends have an id by
-    /// default.
+    /// Like [`Put::idempotent`](crate::Put::idempotent).
     pub fn idempotent(mut self) -> Self {
         if matches!(self.write.id, WriteId::None) {
             self.write.id = WriteId::New;
@@ -139,8 +133,7 @@ impl<T> KeyUpdate<T> {
         self
     }
 
-    /// Sends the update without an id, which is faster and leaves no outcome at the server. A lost response then leaves
-    /// the outcome unknown, and a proxy's retry applies the update twice.
+    /// Like [`Put::without_id`](crate::Put::without_id).
     pub fn without_id(mut self) -> Self {
         self.write.id = WriteId::None;
         self
@@ -155,7 +148,13 @@ impl<T> KeyUpdate<T> {
 }
 
 impl SetTtl {
-    /// Makes the change safe to retry, like [`Put::idempotent`](crate::Put::idempotent).
+    /// Like [`Put::without_id`](crate::Put::without_id).
+    pub fn without_id(mut self) -> Self {
+        self.write.id = WriteId::None;
+        self
+    }
+
+    /// Like [`Put::idempotent`](crate::Put::idempotent).
     pub fn idempotent(mut self) -> Self {
         self.write.id = WriteId::New;
         self
@@ -173,14 +172,9 @@ impl<T: Send + 'static> IntoFuture for KeyUpdate<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.write.client.warn_if_in_function();
         Box::pin(async move {
             let read = |response: &Response<Bytes>| parse_updated(response, self.decode);
-            let result = self.write.send(Method::POST, self.action, read).await;
-            if matches!(self.write.id, WriteId::New) {
-                self.write.client.acknowledge_full_batch();
-            }
-            let version = match result? {
+            let version = match self.write.send(Method::POST, self.action, read).await? {
                 Updated::Whole(result) => return Ok(result),
                 Updated::MayBeCut(version) => version,
             };
@@ -194,7 +188,6 @@ impl IntoFuture for SetTtl {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.write.client.warn_if_in_function();
         let method = self.write.ttl.map_or(Method::DELETE, |_| Method::POST);
         Box::pin(async move { self.write.send(method, "/ttl", parse_has_value).await })
     }

@@ -156,10 +156,15 @@ impl Put {
         self
     }
 
-    /// Makes the write safe to retry: it carries an id, and the server runs it once. The client
-    /// retries it after failures that leave its outcome unknown, and aborts it if no response
-    /// arrives at all. The server keeps its outcome in memory for ten minutes, or until it is
-    /// [acknowledged](Client::acknowledge_outcomes).
+    /// Sends the write without an id, which leaves no outcome at the server. A lost response then leaves the outcome
+    /// unknown, and a proxy's retry applies the write twice.
+    pub fn without_id(mut self) -> Self {
+        self.write.id = WriteId::None;
+        self
+    }
+
+    /// Gives the write an id, which is the default. The server runs it once, so the client retries it after a lost
+    /// response, and aborts it if no response arrives at all.
     pub fn idempotent(mut self) -> Self {
         self.write.id = WriteId::New;
         self
@@ -174,19 +179,16 @@ impl Delete {
         self
     }
 
-    /// Makes the deletion safe to retry: it carries an id, and the server runs it once. The client
-    /// retries it after failures that leave its outcome unknown, and aborts it if no response
-    /// arrives at all. The server keeps its outcome in memory for ten minutes, or until it is
-    /// [acknowledged](Client::acknowledge_outcomes).
-    pub fn idempotent(mut self) -> Self {
-        self.write.id = WriteId::New;
+    /// Like [`Put::without_id`].
+    pub fn without_id(mut self) -> Self {
+        self.write.id = WriteId::None;
         self
     }
 
-    pub(crate) async fn send(self) -> Result<(), Error> {
-        self.write
-            .send(Method::DELETE, "", response::parse_delete)
-            .await
+    /// Like [`Put::idempotent`].
+    pub fn idempotent(mut self) -> Self {
+        self.write.id = WriteId::New;
+        self
     }
 }
 
@@ -199,7 +201,7 @@ impl KeyWrite {
             ttl: None,
             session: None,
             condition: None,
-            id: WriteId::None,
+            id: WriteId::New,
         }
     }
 
@@ -215,26 +217,20 @@ impl KeyWrite {
             .body
             .clone()
             .map_err(|error| Error::invalid(Kind::ValueTooLarge(error)))?;
-        let request = self.head(method, &key, suffix)?;
+        let mut request = build_request(self.head(method, &key, suffix)?, body.into_bytes())?;
+        let (client, write) = (&self.client, self.client.guard(&mut request).await?);
         let id = match self.id {
             WriteId::None => {
-                let request = build_request(request, body.into_bytes())?;
-                return self
-                    .client
-                    .send(Some(&key), Effect::Write, request, read)
-                    .await;
+                return write.finish(client.send(Some(&key), Effect::Write, request, read).await);
             }
-            WriteId::New => self.client.new_id(),
+            WriteId::New => client.new_id(),
             WriteId::Given(id) => id,
         };
-        let request = request.header(IDEMPOTENCY_KEY, id.to_string());
-        let request = build_request(request, body.into_bytes())?;
-        let result = self
-            .client
-            .send_with_id(id, &key, request, &read, &read)
-            .await;
+        let text = id.to_string().parse().expect("an id is ASCII");
+        request.headers_mut().insert(IDEMPOTENCY_KEY, text);
+        let result = write.finish(client.send_with_id(id, &key, request, &read, &read).await);
         if matches!(self.id, WriteId::New) {
-            self.client.acknowledge_later(id, key, &result);
+            client.acknowledge_later(id, key, &result);
             return result.map_err(Error::with_drawn_id);
         }
         result
@@ -271,7 +267,6 @@ impl IntoFuture for Put {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.write.client.warn_if_in_function();
         let query = if self.keeps_ttl { "?keep_ttl=true" } else { "" };
         Box::pin(async move {
             self.write
@@ -286,7 +281,7 @@ impl IntoFuture for Delete {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.write.client.warn_if_in_function();
-        Box::pin(self.send())
+        let parse = response::parse_delete;
+        Box::pin(async move { self.write.send(Method::DELETE, "", parse).await })
     }
 }

@@ -117,14 +117,20 @@ async fn call(client: &Client, call: Call) -> CallResult {
     match call {
         Call::Get => client.get("k").await.map(|entry| entry.is_some()),
         Call::Stat => client.stat("k").await.map(|stat| stat.is_some()),
-        Call::Put => client.put("k", "v").await.map(|_| true),
+        Call::Put => client.put("k", "v").without_id().await.map(|_| true),
         Call::PutIfAbsent => client
             .put("k", Value::default())
+            .without_id()
             .if_absent()
             .await
             .map(|_| true),
-        Call::PutIfVersion => client.put("k", "v").if_version(version).await.map(|_| true),
-        Call::Delete => client.delete("k").await.map(|()| true),
+        Call::PutIfVersion => client
+            .put("k", "v")
+            .without_id()
+            .if_version(version)
+            .await
+            .map(|_| true),
+        Call::Delete => client.delete("k").without_id().await.map(|()| true),
         Call::List => client.list("").await.map(|_| true),
         Call::Limits => client.limits().await.map(|_| true),
         Call::IsReady => client.is_ready().await,

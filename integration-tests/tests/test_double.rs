@@ -115,7 +115,10 @@ async fn late_write_meets_the_state_of_its_own_time() -> Result<(), Error> {
                 _ => client.put("k", "late"),
             };
             server.inject(fault);
-            assert_eq!(late.await.expect_err(fault).outcome(), Outcome::Unknown);
+            assert_eq!(
+                late.without_id().await.expect_err(fault).outcome(),
+                Outcome::Unknown
+            );
             session.close().await?;
             client.put("k", "new").await?;
             sleep(MINUTE).await;
@@ -133,11 +136,12 @@ async fn late_write_meets_the_state_of_its_own_time() -> Result<(), Error> {
 #[tokio::test(start_paused = true)]
 async fn rival_takes_a_lock_but_spares_a_key_that_conflicts_already() -> Result<(), Error> {
     let (server, client) = start_without_retries().await;
+    let client = client.unguarded();
     for renews in [true, false] {
         server.inject("conflict");
         assert!(client.try_lock("lock", MINUTE).await?.is_none());
         sleep(MINUTE).await;
-        let mut lock = client
+        let lock = client
             .try_lock("lock", MINUTE)
             .await?
             .expect("the rival's has expired");

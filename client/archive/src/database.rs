@@ -75,7 +75,7 @@ impl Database {
         let status = &overview.report.status;
         if status.clustered && status.cluster.is_none() {
             // The node has not found its cluster. This request waits for that, or fails.
-            client.list("").limit(1).await?;
+            client.list("").consistent(false).limit(1).await?;
             return Ok(Self::from(&client.cluster_overview().await?));
         }
         Ok(Self::from(&overview))

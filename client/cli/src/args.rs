@@ -38,7 +38,7 @@ Exit codes:
     7  a local file, standard input or output cannot be read or written
     8  bank: the total has changed
     9  doctor: the database has problems
-   10  lock, elect: the lock was lost, and the command was ended
+   10  lock, elect: the lock was lost, and the command was ended; under them: the write was refused
   127  lock, elect: the command was not found
   130  interrupted by Ctrl-C (after SIGTERM the code is 143)
   141  the output pipe was closed by its reader
@@ -117,7 +117,7 @@ pub(crate) enum Command {
     /// List keys in byte order
     List(keys::List),
     /// Count keys
-    Count(ranges::Count),
+    Count(ranges::Range),
     /// Print the changes of keys as they are committed
     ///
     /// Each line has `put`, `delete` or `expire`, then the key and the value, escaped and separated by tabs. With
@@ -140,9 +140,7 @@ pub(crate) enum Command {
     ///
     /// The export reads a snapshot while writes go on. A key that expires has its remaining seconds as `ttl`.
     ///
-    /// The export cannot use a snapshot if the server does not support snapshots, or if the token may read only a part
-    /// of the prefix. The export then prints a notice and reads key by key. A key that is written meanwhile has either
-    /// its old or its new value. A key that is deleted meanwhile is skipped and counted.
+    /// All lines are of one moment. If the token may read only a part of the prefix, the export has only that part.
     Export(export::Export),
     /// Import keys and values in the JSON format of `trandb export`
     #[command(after_help = import::AFTER_HELP)]

@@ -7,11 +7,11 @@ use trandb_client::{Client, Endpoint, RetryPolicy};
 
 use crate::{
     failure::Failure,
-    options::{credentials::Credentials, global::Global},
+    options::{credentials::Credentials, global::Global, inherited_locks},
 };
 
-/// The longest time for which a finished command waits for its acknowledgements.
-const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest time for which a finished command waits for the background work of its client.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Context {
     pub(crate) client: Client,
@@ -52,7 +52,7 @@ impl Context {
     }
 }
 
-/// Returns a client of the `endpoints` with the time limit and the database of `global`.
+/// Returns a client of the `endpoints` with the time limit, the database and the guard of `global`.
 pub(crate) fn build_client(
     global: &Global,
     credentials: &Credentials,
@@ -71,7 +71,11 @@ pub(crate) fn build_client(
     for endpoint in endpoints {
         builder = builder.endpoint(endpoint.to_string());
     }
-    Ok(credentials.apply(builder).build()?)
+    let client = credentials.apply(builder).build()?;
+    if global.unguarded {
+        return Ok(client);
+    }
+    inherited_locks::guard(client, endpoints)
 }
 
 /// A context that is created on first use, since some commands create the files that the credentials name.
@@ -104,10 +108,10 @@ impl<'a> LazyContext<'a> {
         Ok(self.context.get_or_init(|| context))
     }
 
-    /// Acknowledges the outcomes of the command's writes. If that fails, they expire.
+    /// Closes the snapshots of the command's listings, and acknowledges its writes. If that fails, both expire.
     pub(crate) async fn close(self) {
         if let Some(Context { client, .. }) = self.context.into_inner() {
-            let _ = timeout(ACKNOWLEDGE_TIMEOUT, client.acknowledge_outcomes()).await;
+            let _ = timeout(FLUSH_TIMEOUT, client.flush()).await;
         }
     }
 }

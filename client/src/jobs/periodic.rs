@@ -4,9 +4,9 @@
 //! concurrent runs commits. `recent` tells whether a period is done. It expires, which limits the delay that a clock in
 //! the future causes. The lock only avoids double work.
 
-use std::{future::pending, time::Duration};
+use std::time::Duration;
 
-use futures_util::{FutureExt as _, TryFutureExt as _, future::select};
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use trandb_common::mutation::parse_integer;
 
 use super::{
@@ -92,15 +92,11 @@ where
             format!("{}lock", self.prefix),
             Duration::from_millis(LEASE_MS),
         );
-        let Some(mut lock) = self.client.try_lock(key, ttl).await? else {
+        // The run goes on if the lock ends.
+        let Some(lock) = self.client.unguarded().try_lock(key, ttl).await? else {
             return Ok(OUTAGE_PAUSE_MS);
         };
-        // The run goes on if the lock ends.
-        let renewals = lock.hold(pending::<()>()).then(|_| pending()).boxed();
-        let result = select(self.run_if_due().boxed(), renewals)
-            .await
-            .factor_first()
-            .0;
+        let result = self.run_if_due().boxed().await;
         drop(lock.release().await);
         result.map(|()| SLEEP_MS_MAX)
     }
@@ -113,7 +109,7 @@ where
         let run = self.client.transaction(|tx| async move {
             tx.get(last).await?;
             // In the transaction, the expiry of this key would cause a conflict.
-            let done = self.client.get_value(recent).await?;
+            let done = self.client.allowed_in_function().get_value(recent).await?;
             let start = self.period_start();
             if done.and_then(|done| parse_integer(&done)) >= Some(start.cast_signed()) {
                 return Ok(());

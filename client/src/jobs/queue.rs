@@ -49,7 +49,7 @@ impl Queue {
     /// Adds a job of up to 1 MiB.
     pub async fn push(&self, job: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let (key, value) = self.encode(job)?;
-        self.client.put(key, value).idempotent().await.map(drop)
+        self.client.put(key, value).await.map(drop)
     }
 
     /// Adds a job if `tx` commits.
@@ -76,7 +76,13 @@ impl Queue {
 
     /// Counts the jobs that are delayed, due or running.
     pub async fn count(&self) -> Result<u64, Error> {
-        Ok(self.client.list(&self.jobs).count().await?.count)
+        Ok(self
+            .client
+            .list(&self.jobs)
+            .consistent(false)
+            .count()
+            .await?
+            .count)
     }
 
     /// Returns the dead letters, oldest first.
@@ -84,7 +90,11 @@ impl Queue {
         &self,
     ) -> impl Stream<Item = Result<DeadLetter, Error>> + Send + Unpin + use<> {
         let start = self.dead.len();
-        let entries = self.client.list(self.dead.clone()).stream_values();
+        let entries = self
+            .client
+            .list(self.dead.clone())
+            .consistent(false)
+            .stream_values();
         entries.map_ok(move |entry| DeadLetter::parse(&entry.key.as_str()[start..], &entry.value()))
     }
 

@@ -155,7 +155,7 @@ impl Worker<'_> {
     ) -> Result<u64, Error> {
         let Queue { client, jobs, .. } = &self.queue;
         let delayed = format!("{jobs}{:013}", wall_ms() + 1);
-        let due = client.list(jobs).end(&delayed);
+        let due = client.list(jobs).consistent(false).end(&delayed);
         let mut entries = due.limit(PAGE_SIZE.into()).stream_values();
         let (mut next_due, mut end, mut to_skip) = (u64::MAX, None, 0);
         while let Some(entry) = entries.try_next().await? {
@@ -178,7 +178,7 @@ impl Worker<'_> {
                 let attempts = (job.attempts + 1).min(999);
                 let job = self.renewed(Job { attempts, ..job });
                 let lease = client.put(&entry.key, job.value());
-                match lease.if_version(entry.version).idempotent().await {
+                match lease.if_version(entry.version).await {
                     Ok(_) => {
                         slots.forget_permits(1);
                         drop(leases.send(job).await);
@@ -202,7 +202,12 @@ impl Worker<'_> {
     /// Returns the due time of the first job from the key `start` on. It reads no job's value.
     async fn first_due(&self, start: &str) -> Result<u64, Error> {
         let Queue { client, jobs, .. } = &self.queue;
-        let mut rows = client.list(jobs).start(start).limit(1).stream();
+        let mut rows = client
+            .list(jobs)
+            .consistent(false)
+            .start(start)
+            .limit(1)
+            .stream();
         while let Some(row) = rows.try_next().await? {
             if let Some((due, _)) = parse_name(&row.key.as_str()[jobs.len()..]) {
                 return Ok(due);

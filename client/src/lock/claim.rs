@@ -1,16 +1,18 @@
 //! The acquisition of a lock: one try, or a wait that outlasts outages.
 
-use std::{pin::pin, sync::atomic::AtomicBool, time::Duration};
+use std::time::Duration;
 
 use http::Method;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
+use trandb_common::ErrorCode;
 
-use super::Lock;
+use super::{Lock, held_key::HeldKey};
 use crate::{
-    ChangeOp, Client, Error, Key, Outcome, Session, TransactionId, TransactionStatus, Ttl, Value,
+    ChangeOp, Client, Error, Key, Outcome, Reason, Session, TransactionId, TransactionStatus, Ttl,
+    Value,
+    guards::Guard,
     key_waiter::KeyWaiter,
     lease::Lease,
-    mutex::Mutex,
     response,
     write::{Condition, KeyWrite, WriteId},
 };
@@ -20,7 +22,9 @@ const OUTAGE_DELAY: Duration = Duration::from_millis(250);
 
 /// A key that a client wants to hold.
 pub(crate) struct Claim<'a> {
-    client: &'a Client,
+    caller: &'a Client,
+    /// Sends the requests of the lock. Neither other locks nor a transaction's function concern them.
+    client: Client,
     key: Key,
     value: Value,
     lifetime: Lifetime<'a>,
@@ -35,8 +39,12 @@ pub(crate) enum Lifetime<'a> {
 
 impl<'a> Claim<'a> {
     pub(crate) fn new(client: &'a Client, key: Key, value: Value, lifetime: Lifetime<'a>) -> Self {
+        if let Lifetime::Session(session) = lifetime {
+            session.start_keeper(false);
+        }
         Self {
-            client,
+            caller: client,
+            client: client.unguarded().allowed_in_function(),
             key,
             value,
             lifetime,
@@ -46,12 +54,12 @@ impl<'a> Claim<'a> {
     /// Creates the key, unless it has a value.
     pub(crate) async fn try_acquire(&self) -> Result<Option<Lock>, Error> {
         match self.try_create().await? {
-            Some(lock) if confirm(&lock).await? => Ok(Some(lock)),
+            Some(held) if confirm(&held).await? => Ok(Some(Lock::new(self.caller, held))),
             _ => Ok(None),
         }
     }
 
-    async fn try_create(&self) -> Result<Option<Lock>, Error> {
+    async fn try_create(&self) -> Result<Option<HeldKey>, Error> {
         self.renew_session_if_due().await?;
         // Unlike a failed write, a read leaves no outcome at the server.
         if self.client.stat(&self.key).await?.is_some() {
@@ -71,7 +79,7 @@ impl<'a> Claim<'a> {
             return Ok(lock);
         }
         let queue = queues.of(&self.key);
-        let _turn = self.renew_session_during(queue.lock()).await?;
+        let _turn = self.while_session_lives(queue.lock()).await?;
         let watch = self.client.watch_key(self.key.as_str());
         let mut waiter = KeyWaiter::new(watch, |change| change.op != ChangeOp::Put);
         // Two holders without a backoff would pass the lock back and forth.
@@ -79,11 +87,10 @@ impl<'a> Claim<'a> {
             waiter.raise_backoff();
         }
         loop {
-            self.renew_session_during(waiter.wait_with_backoff())
-                .await?;
+            self.while_session_lives(waiter.wait_with_backoff()).await?;
             self.pause_after_own_release().await;
-            if let Some(lock) = Box::pin(self.try_through_outage()).await? {
-                return Ok(lock);
+            if let Some(held) = Box::pin(self.try_through_outage()).await? {
+                return Ok(Lock::new(self.caller, held));
             }
         }
     }
@@ -94,7 +101,7 @@ impl<'a> Claim<'a> {
         }
     }
 
-    async fn try_through_outage(&self) -> Result<Option<Lock>, Error> {
+    async fn try_through_outage(&self) -> Result<Option<HeldKey>, Error> {
         let mut unsettled = None;
         loop {
             let tried = match unsettled {
@@ -127,7 +134,7 @@ impl<'a> Claim<'a> {
     }
 
     /// Returns the lock that the put `id` has created, if that lock still lasts.
-    async fn settle(&self, id: TransactionId) -> Result<Option<Lock>, Error> {
+    async fn settle(&self, id: TransactionId) -> Result<Option<HeldKey>, Error> {
         if self.client.abort_transaction(id).await? == TransactionStatus::NotCommitted {
             return Ok(None);
         }
@@ -135,15 +142,15 @@ impl<'a> Claim<'a> {
         let Some(lock) = self.create(WriteId::Given(id)).await? else {
             return Ok(None);
         };
-        Ok(lock.send_renewal().await?.then_some(lock))
+        Ok(lock.renew().await?.then_some(lock))
     }
 
-    async fn create(&self, id: WriteId) -> Result<Option<Lock>, Error> {
+    async fn create(&self, id: WriteId) -> Result<Option<HeldKey>, Error> {
         let (ttl, lease) = match self.lifetime {
             Lifetime::Ttl(ttl) => (Some(ttl), Lease::new(ttl.into())),
             Lifetime::Session(session) => (None, session.lease.clone()),
         };
-        let (client, key, session) = (self.client, &self.key, self.session());
+        let (client, key, session) = (&self.client, &self.key, self.session());
         let put = KeyWrite {
             body: Ok(self.value.clone()),
             ttl: ttl.map(Duration::from),
@@ -163,14 +170,11 @@ impl<'a> Claim<'a> {
         if session.is_none() {
             lease.extend(sent_at);
         }
-        Ok(Some(Lock {
+        Ok(Some(HeldKey {
             client: client.clone(),
-            key: key.clone(),
-            version,
+            guard: Guard::new(key.clone(), version, session.map(Session::id)),
             lease,
             session: session.map(Session::share),
-            is_lost: AtomicBool::new(false),
-            seen_at: Mutex::new(sent_at),
             acquired_at: Instant::now(),
         }))
     }
@@ -190,24 +194,23 @@ impl<'a> Claim<'a> {
     }
 
     /// Awaits `wait`. Fails if the session has ended, but not in an outage.
-    async fn renew_session_during<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
-        let mut wait = pin!(wait);
+    async fn while_session_lives<T>(&self, wait: impl Future<Output = T>) -> Result<T, Error> {
         let Some(session) = self.session() else {
             return Ok(wait.await);
         };
-        loop {
-            if let Ok(result) = timeout_at(session.lease.due(), &mut wait).await {
-                return Ok(result);
-            }
-            match self.renew_session_if_due().await {
-                Err(error) if error.is_retryable() => sleep(OUTAGE_DELAY).await,
-                renewed => renewed?,
-            }
+        tokio::select! {
+            biased;
+            result = wait => return Ok(result),
+            () = session.lease.wait_for_end() => {}
         }
+        // The server's error tells why the session has ended.
+        Box::pin(session.send_renewal()).await?;
+        let ended = Error::failed_step(ErrorCode::Conflict, "the session has ended", None);
+        Err(ended.with_reason(Reason::SessionEnded))
     }
 }
 
 /// Returns whether a new lock lasts. After a late response its key may have another holder.
-async fn confirm(lock: &Lock) -> Result<bool, Error> {
-    Ok(lock.is_held() || Box::pin(lock.send_renewal()).await?)
+async fn confirm(lock: &HeldKey) -> Result<bool, Error> {
+    Ok(lock.is_held() || Box::pin(lock.renew()).await?)
 }

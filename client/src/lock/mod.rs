@@ -1,72 +1,60 @@
 //! A distributed lock: a key with a time to live, or a key of a session.
 
 mod claim;
+mod held_key;
 
 use std::{
     pin::{Pin, pin},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::Arc,
     time::Duration,
 };
 
-use bytes::Bytes;
-use http::{Method, Request};
-use trandb_common::{limits::SESSION_TTL_DEFAULT, path};
+use futures_util::FutureExt as _;
+use trandb_common::limits::SESSION_TTL_DEFAULT;
 
 pub(crate) use self::claim::{Claim, Lifetime};
+use self::held_key::HeldKey;
 use crate::{
     Client, Error, InvalidKey, Key, Session, Value, Version,
-    clock::{Moment, run_while},
     effect::Effect,
     error::Kind,
-    lease::Lease,
-    mutex::Mutex,
-    request::{build_request, parse_key, parse_ttl},
-    response::parse_head,
-    update::parse_has_value,
-    write::{Condition, KeyWrite},
+    guards::Owner,
+    keeper::Keeper,
+    request::{parse_key, parse_ttl},
 };
 
-/// A lock on a key. It ends by [`release`](Self::release), or when its time passes without a renewal. Dropping
-/// it sends nothing. A [lock under a session](Session::lock) has the time of that session.
-///
-/// # When the lock expires before the work ends
-///
-/// A process can pause for longer than any time to live, and its requests can be delayed. The lock then has a new
-/// holder while the old one still works, and no check of the time can rule that out. The resource has to refuse
-/// the old holder:
-///
-/// - Keys of TranDB: write them in a transaction that [requires](crate::Transaction::require) the lock.
-/// - Other systems: send the [fencing token](Self::fencing_token) with each write. The system remembers the
-///   greatest token, and refuses smaller ones.
+/// A lock on a key. A background task renews it, and releases it after a drop. It also ends by
+/// [`release`](Self::release), or when its time passes without a renewal. A [lock under a session](Session::lock) has
+/// the time of that session.
 ///
 /// ```no_run
 /// # use std::time::Duration;
 /// # async fn example(client: trandb_client::Client) -> Result<(), trandb_client::Error> {
-/// let mut lock = client.lock("lock/report", Duration::from_secs(10)).await?;
-/// if let Some(report) = lock.hold(async { "the result of long work" }).await {
-///     let tx = client.begin();
-///     tx.require(&lock)?;
-///     tx.put("report", report)?;
-///     tx.commit().await?;
-/// }
+/// let lock = client.lock("lock/report", Duration::from_secs(10)).await?;
+/// client.put("report", "done").await?; // commits only while the lock is held
 /// lock.release().await?;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # The guard
+///
+/// A process can pause for longer than any time to live, and its requests can be delayed. The lock then has a new
+/// holder while the old one still works. So each write of the client and its clones carries the checks of the caller's
+/// locks, at most 64. The server refuses it with [a lost lock](Error::is_lock_lost).
+///
+/// - Until its release or drop, a lock guards the whole task that has acquired it. Outside of a task it guards the
+///   thread. [`Client::with_lock`] guards only its work.
+/// - Other tasks are not guarded, even if the lock moves there. [`hold`](Self::hold) moves the guard to the lock's new
+///   task.
+/// - [`Client::unguarded`] turns the guard off.
+/// - Other systems need the [fencing token](Self::fencing_token) with each write. Such a system remembers the greatest
+///   token, and refuses smaller ones.
 #[derive(Debug)]
-#[must_use = "the key stays locked until it expires"]
+#[must_use = "the lock is released when it is dropped"]
 pub struct Lock {
-    client: Client,
-    pub(crate) key: Key,
-    pub(crate) version: Version,
-    lease: Lease,
-    /// The session that the key belongs to. It shares the lease.
-    session: Option<Session>,
-    /// Whether a renewal has found the key gone or replaced. The lease may outlast that.
-    is_lost: AtomicBool,
-    /// The last time at which the key was seen. The renewals of a session do not check the key.
-    seen_at: Mutex<Moment>,
-    acquired_at: tokio::time::Instant,
+    held: Arc<HeldKey>,
+    keeper: Keeper,
 }
 
 impl Client {
@@ -109,7 +97,9 @@ impl Client {
         work: impl AsyncFnOnce(&Lock) -> Result<T, E>,
     ) -> Result<T, E> {
         let lock = Box::pin(self.lock(key, ttl)).await?;
-        let (key, mut result) = (lock.key.clone(), None);
+        // Other futures of the caller's task are outside the lock.
+        *lock.held.guard.owner.lock() = None;
+        let (key, mut result) = (lock.key().clone(), None);
         let held = lock
             .hold_shared(pin!(async { result = Some(work(&lock).await) }))
             .await;
@@ -139,8 +129,8 @@ impl Session {
         self.claim(parse_key(key)?).try_acquire().await
     }
 
-    /// Like [`try_lock`](Self::try_lock), but waits like [`Client::lock`], and renews the session meanwhile. A lock is
-    /// not reentrant: the call also waits for a lock of this session.
+    /// Like [`try_lock`](Self::try_lock), but waits like [`Client::lock`]. A lock is not reentrant:
+    /// the call also waits for a lock of this session.
     pub async fn lock(
         &self,
         key: impl TryInto<Key, Error: Into<InvalidKey>>,
@@ -157,109 +147,83 @@ impl Lock {
     /// The time of a lock that the other clients have by default: 30 seconds, as for a session.
     pub const DEFAULT_TTL: Duration = SESSION_TTL_DEFAULT;
 
+    /// Starts the renewals of a confirmed key, and its guard if `client` has guards.
+    fn new(client: &Client, held: HeldKey) -> Self {
+        if client.is_guarded {
+            client.sender.guards.add(&held.guard);
+        }
+        let held = Arc::new(held);
+        let (renewed, released) = (Arc::clone(&held), Arc::clone(&held));
+        let keeper = Keeper::spawn(
+            &client.sender.cleanups,
+            async move { renewed.keep().await },
+            async move { released.release_patiently().await },
+        );
+        Self { held, keeper }
+    }
+
+    pub(crate) fn key(&self) -> &Key {
+        &self.held.guard.key
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.held.guard.version
+    }
+
     /// A number that is greater than that of every earlier holder of this lock. Across a loss of all data this
     /// relies on the server's wall clock. Other clients get the same number in the header `Trandb-Fencing-Token`.
     pub fn fencing_token(&self) -> u128 {
-        self.version.fencing_token()
+        self.version().fencing_token()
     }
 
     /// Whether the lock certainly lasts at this moment, unless another client has ended it since its last renewal.
     /// It sends nothing.
     pub fn is_held(&self) -> bool {
-        !self.is_lost.load(Ordering::Relaxed) && self.lease.is_held()
+        self.held.is_held()
     }
 
-    /// Begins the time to live again, which under a session is that of the session. Returns `false` if the lock had
-    /// expired.
-    pub async fn renew(&mut self) -> Result<bool, Error> {
-        self.send_renewal().await
+    /// Renews the lock now, which under a session renews the session. Returns `false` if the lock is lost.
+    pub async fn renew(&self) -> Result<bool, Error> {
+        self.held.renew().await
     }
 
-    pub(crate) async fn send_renewal(&self) -> Result<bool, Error> {
-        let is_held = self.extend().await?;
-        self.is_lost.store(!is_held, Ordering::Relaxed);
-        *self.seen_at.lock() = self.client.sender.clock.now();
-        Ok(is_held)
-    }
-
-    async fn extend(&self) -> Result<bool, Error> {
-        if let Some(session) = &self.session {
-            // Another client may have deleted the key while the session lives.
-            return Ok(session.renew().await? && self.check_key().await?);
-        }
-        let sent_at = self.client.sender.clock.now();
-        match self.renew_key().await {
-            Ok(true) => {
-                self.lease.extend(sent_at);
-                Ok(true)
-            }
-            Err(error) if error.is_conflict() => Ok(false),
-            other => other,
-        }
-    }
-
-    /// Returns whether the key still has the lock's version.
-    async fn check_key(&self) -> Result<bool, Error> {
-        let request = Request::head(path::of_key(&self.key)).extension(self.lease.attempt_limit());
-        let request = build_request(request, Bytes::new())?;
-        let stat = self
-            .client
-            .send(Some(&self.key), Effect::Read, request, parse_head);
-        Ok(stat.await?.is_some_and(|stat| stat.version == self.version))
-    }
-
-    /// Begins the key's time to live again. It needs no id: a late copy extends only this version of the key.
-    async fn renew_key(&self) -> Result<bool, Error> {
-        let effect = Effect::IdempotentWrite;
-        let mut write = KeyWrite::new(&self.client, &self.key);
-        write.ttl = Some(self.lease.ttl());
-        write.condition = Some(Condition::Version(self.version));
-        let request = write.head(Method::POST, &self.key, "/ttl")?;
-        let request = request.extension(self.lease.attempt_limit());
-        let request = build_request(request, Bytes::new())?;
-        self.client
-            .send(Some(&self.key), effect, request, parse_has_value)
-            .await
-    }
-
-    /// Runs `work` and renews the lock meanwhile. Drops `work` and returns `None` as soon as the lock may have expired.
-    /// It also returns `None` if `work` has blocked its thread beyond that moment.
+    /// Runs `work`. Drops `work` and returns `None` as soon as the lock may have expired. It also returns `None` if
+    /// `work` has blocked its thread beyond that moment. From now on the lock [guards](#the-guard) the caller's task.
     pub async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        *self.held.guard.owner.lock() = Some(Owner::current());
         self.hold_shared(pin!(work)).await
     }
 
-    /// Like [`hold`](Self::hold), but `work` may borrow the lock.
+    /// Like [`hold`](Self::hold), but `work` may borrow the lock, and the lock keeps its owner.
     pub(crate) async fn hold_shared<T>(
         &self,
         work: Pin<&mut impl Future<Output = T>>,
     ) -> Option<T> {
-        // A renewal by `work` itself can find the loss too.
-        let may_last = || !self.is_lost.load(Ordering::Relaxed);
-        // Short work may end before any renewal, however often it runs.
-        let is_overdue =
-            self.session.is_some() && self.seen_at.lock().age() >= self.lease.renewal_age();
-        let work = pin!(async {
-            if is_overdue && matches!(Box::pin(self.send_renewal()).await, Ok(false)) {
-                return None;
-            }
-            Some(work.await)
-        });
-        let held = pin!(self.lease.hold(|| self.send_renewal(), work));
-        run_while(may_last, held).await??.filter(|_| may_last())
+        let HeldKey { guard, lease, .. } = &*self.held;
+        let (mut is_lost, work) = (guard.is_lost.subscribe(), pin!(guard.enclose(work)));
+        tokio::select! {
+            biased;
+            () = is_lost.wait_for(|is_lost| *is_lost).map(drop) => None,
+            result = lease.hold(work) => result.filter(|_| !self.held.is_lost()),
+        }
     }
 
-    /// Frees the lock. Returns `false` if it had expired. A later holder keeps its lock.
-    ///
-    /// Nothing repeats a failed release. Under a session the key may then stay for as long as that is renewed. Close the
-    /// session to free it.
-    pub async fn release(self) -> Result<bool, Error> {
-        let delete = self.client.delete(&self.key).if_version(self.version);
-        let deleted = delete.idempotent().send().await;
-        let queues = &self.client.sender.lock_queues;
-        queues.record_release(&self.key, self.acquired_at.elapsed());
-        match deleted {
-            Err(error) if error.is_conflict() => Ok(false),
-            deleted => deleted.map(|()| true),
-        }
+    /// Frees the lock, once its guarded writes have ended. Returns `false` if it had expired. A later holder keeps its
+    /// lock. After an error the client repeats the release in the background, for up to five minutes.
+    pub async fn release(mut self) -> Result<bool, Error> {
+        self.end_guard();
+        let was_held = self.held.release().await?;
+        self.keeper.skip_release();
+        Ok(was_held)
+    }
+
+    fn end_guard(&self) {
+        self.held.client.sender.guards.remove(&self.held.guard);
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.end_guard();
     }
 }

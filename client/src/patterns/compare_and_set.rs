@@ -12,7 +12,7 @@ pub async fn modify(
             Some(old) => client.put(key, change(&old.value)).if_version(old.version),
             None => client.put(key, change(&[])).if_absent(),
         };
-        let Err(error) = put.idempotent().await else {
+        let Err(error) = put.await else {
             return Ok(());
         };
         let may_repeat = error.outcome() == Outcome::NotCommitted

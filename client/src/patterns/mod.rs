@@ -5,9 +5,8 @@
 //!
 //! # Retry with an id
 //!
-//! The server runs a transaction once per id, however often it arrives. [`idempotent`](crate::Put::idempotent)
-//! and [`transaction`](crate::Client::transaction) make an id for one call. A program that retries after the
-//! call has failed, or after its own restart, keeps the id itself:
+//! The server runs a transaction once per id, however often it arrives. The client makes an id for each call. A
+//! program that retries after the call has failed, or after its own restart, keeps the id itself:
 //!
 //! ```
 #![doc = include_str!("retry_with_id.rs")]
@@ -15,8 +14,9 @@
 //!
 //! # Read after an unknown outcome
 //!
-//! A write without an id can be recognized by its value, if no other writer uses that value and the key is not
-//! changed again. A read that does not find it proves nothing: the write may still be on its way. So the write
+//! A write [without an id](crate::Put::without_id) can be recognized by its value, if no other writer uses that value and
+//! the key is not changed again.
+//! A read that does not find it proves nothing: the write may still be on its way. So the write
 //! needs a condition that makes a second copy harmless.
 //!
 //! ```
@@ -25,8 +25,8 @@
 //!
 //! # Compare-and-set loop
 //!
-//! The loop reads, computes, and writes if the version is unchanged. The write needs an id: otherwise a
-//! program that repeats it after an unknown outcome applies its change twice.
+//! The loop reads, computes, and writes if the version is unchanged. It ends at an unknown outcome, since a further
+//! round could apply the change twice.
 //!
 //! ```
 #![doc = include_str!("compare_and_set.rs")]

@@ -4,7 +4,7 @@ use trandb_client::{Client, Error, Outcome};
 pub async fn claim(client: &Client, name: &str, owner: &str) -> Result<bool, Error> {
     let mut retries = 0..10;
     loop {
-        let Err(error) = client.put(name, owner).if_absent().await else {
+        let Err(error) = client.put(name, owner).if_absent().without_id().await else {
             return Ok(true);
         };
         // A conflict, too, may come from an earlier attempt of this call.

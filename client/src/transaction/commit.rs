@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, Response, header::CONTENT_TYPE};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use trandb_common::{
     Outcome, Reason, TransactionBody, TransactionId, TransactionOps, Version,
     mutation::parse_integer,
@@ -22,6 +22,7 @@ use crate::{
     call::FollowsOpenAttempt,
     effect::Effect,
     error::Kind,
+    mistakes::refuse_zero_bound,
     request::{build_request, parse_keys},
     response::{self, AttemptError},
     write_age::WriteAge,
@@ -167,7 +168,7 @@ impl Client {
 
     /// Like [`commit`](Self::commit), under an id chosen by the caller. The same body can be sent
     /// again for five minutes, even from another process, and runs once. Each response has the same reads, unless the
-    /// [results were omitted](Committed::results_omitted).
+    /// [results were omitted](Committed::results_omitted). Each copy must be sent under the same [locks](crate::Lock).
     ///
     /// The server keeps the outcome for that whole time. It frees the outcomes of [`commit`](Self::commit) and of a
     /// [`Transaction`](crate::Transaction) early, so prefer those unless the id is needed.
@@ -197,26 +198,27 @@ impl Client {
     /// Like [`commit_ops`](Self::commit_ops), with conditions and ranges.
     /// [`check_failures`](Error::check_failures) lists those that do not hold.
     ///
-    /// The conditions see the data **before** the writes, unlike those of a [`Transaction`](crate::Transaction).
+    /// The conditions see the data **before** the writes, unlike those of a [`Transaction`](crate::Transaction). So a
+    /// lower bound of 0 beside a subtraction from the same key is refused.
     pub async fn commit_with(
         &self,
         id: TransactionId,
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
-        self.warn_of_zero_bound(operations, predicates);
+        refuse_zero_bound(operations, predicates)?;
         // Never acknowledged: the server would forget the outcome, and run the caller's next copy again.
         self.send_commit(id, operations, predicates).await
     }
 
-    /// Like [`commit_with`](Self::commit_with), under a new id that is used only by this call. A later commit of this
-    /// client lets the server forget the outcome.
+    /// Like [`commit_with`](Self::commit_with), under a new id that is used only by this call. The client then lets
+    /// the server forget the outcome.
     pub async fn commit_under_new_id(
         &self,
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
-        self.warn_of_zero_bound(operations, predicates);
+        refuse_zero_bound(operations, predicates)?;
         Box::pin(self.commit_once(operations, predicates)).await
     }
 
@@ -239,18 +241,32 @@ impl Client {
         home: Key,
         result: &Result<A, Error>,
     ) {
-        let is_outcome =
-            |error: &Error| error.is_conflict() || error.reason() == Some(Reason::Claimed);
-        if result.as_ref().err().is_none_or(is_outcome) {
-            self.sender.pending_acks.add(id, home);
+        let is_outcome = |error: &Error| {
+            error.is_conflict() || error.is_lock_lost() || error.reason() == Some(Reason::Claimed)
+        };
+        if !result.as_ref().err().is_none_or(is_outcome) {
+            return;
+        }
+        let pending = &self.sender.pending_acks;
+        pending.add(id, home);
+        if pending.has_full_batch() {
+            let (client, batch, cleanup) =
+                (self.clone(), pending.take(), self.sender.cleanups.begin());
+            tokio::spawn(async move {
+                let _ = client.acknowledge(batch).await;
+                drop(cleanup);
+            });
+        } else if let Some(due) = pending.schedule() {
+            let client = self.clone();
+            tokio::spawn(async move {
+                sleep_until(due).await;
+                client.acknowledge_outcomes().await
+            });
         }
     }
 
-    /// Lets the server forget the outcomes of this client's commits and [idempotent](crate::Put::idempotent) writes.
-    ///
-    /// Each commit acknowledges earlier outcomes by itself, and the client remembers the latest 1,024 for that. Call
-    /// this before a short program ends, or regularly if it makes many idempotent writes and few commits. After an
-    /// error the outcomes stay for their ten minutes.
+    /// Lets the server forget the outcomes of this client's writes now. The client does so by itself with each commit,
+    /// after 64 writes, and after two seconds. After an error the outcomes stay for their ten minutes.
     pub async fn acknowledge_outcomes(&self) -> Result<(), Error> {
         loop {
             let batch = self.sender.pending_acks.take();
@@ -258,14 +274,6 @@ impl Client {
                 return Ok(());
             }
             self.acknowledge(batch).await?;
-        }
-    }
-
-    /// Sends a full batch of acknowledgements in the background, since a program may never commit.
-    pub(crate) fn acknowledge_full_batch(&self) {
-        if self.sender.pending_acks.has_full_batch() {
-            let (client, batch) = (self.clone(), self.sender.pending_acks.take());
-            tokio::spawn(async move { client.acknowledge(batch).await });
         }
     }
 
@@ -301,19 +309,19 @@ impl Client {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
-        if !operations.writes.is_empty() || !predicates.range_deletes.is_empty() {
-            self.warn_if_in_function();
-        }
         let acknowledged = || self.sender.pending_acks.take();
-        let request = self.transaction_request(Some(id), operations, predicates, acknowledged)?;
+        let mut request =
+            self.transaction_request(Some(id), operations, predicates, acknowledged)?;
+        let write = self.guard(&mut request).await?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));
         // A repeated response lacks its reads if they were too large to be retained.
         let read_again = |response: &Response<Bytes>| read_committed(response, None);
         let home = predicates.home(operations);
-        self.send_with_id(id, &home, request, read, read_again)
-            .await
-            .map_err(|error| name_subject(error, operations, predicates))
+        let sent = self
+            .send_with_id(id, &home, request, read, read_again)
+            .await;
+        write.finish(sent.map_err(|error| name_subject(error, operations, predicates)))
     }
 
     /// Sends a write that carries `id`, and resolves an unknown outcome. `read_again` reads the response after that.
@@ -360,6 +368,7 @@ impl Client {
         operations: &TransactionOps,
         predicates: &Predicates,
     ) -> Result<Committed, Error> {
+        self.refuse_in_function()?;
         let request = self.transaction_request(None, operations, predicates, Vec::new)?;
         let reads = (operations.reads.as_slice(), predicates.range_reads.len());
         let read = |response: &Response<Bytes>| read_committed(response, Some(reads));

@@ -38,7 +38,6 @@ use crate::{
     Client, Error, InvalidKey, Key, Mutation, Value, ValueTooLarge,
     mutex::Mutex,
     request::{parse_key, parse_keys, parse_value},
-    warnings::Mistake,
 };
 
 /// One attempt of a transaction: its reads and buffered writes.
@@ -65,7 +64,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         if self.is_manual && !thread::panicking() && !self.state.lock().workspace.writes.is_empty()
         {
-            self.client.sender.warned.warn_of(Mistake::DroppedWrites);
+            self.client.warn_of_dropped_writes();
         }
     }
 }

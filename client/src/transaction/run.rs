@@ -32,9 +32,12 @@ impl Client {
     /// If a value that was read has changed, nothing is written, and `run` is called again after a
     /// jittered delay until attempts or time run out. `run` must therefore have no side effects
     /// outside of its transaction. If it returns an error, nothing is written and the call returns
-    /// that error. An [unmet condition](Error::is_unmet_condition) is returned at once as well.
+    /// that error. An [unmet condition](Error::is_unmet_condition) is returned at once as well, and so is a
+    /// [lost lock](Error::is_lock_lost).
     ///
-    /// The call fails without a write if a clone of the transaction outlives `run`, as in a task that was not awaited.
+    /// The call fails without a write if `run` reads or writes keys through this client or its clones. Snapshots, stale
+    /// reads, watches, sessions and locks are allowed. The call also fails if a clone of the transaction outlives `run`,
+    /// as in a task that was not awaited.
     ///
     /// ```
     /// use trandb_client::Client;
@@ -126,12 +129,13 @@ impl<F> RunTransaction<'_, F> {
         Fut: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        self.client.refuse_in_function()?;
         let sender = &self.client.sender;
         let start = Instant::now();
         let timeout = self.timeout.unwrap_or(sender.timeout);
         let mut delays = self.retries.delays(sender.next_seed());
         loop {
-            let transaction = Transaction::internal(&self.client);
+            let transaction = Transaction::internal(&self.client.allowed_in_function());
             let function = (self.run)(Transaction {
                 is_managed: true,
                 ..transaction.clone()

@@ -115,7 +115,7 @@ impl Transaction {
 
     /// Commits only while `lock` is held. Otherwise the error [is an unmet condition](Error::is_unmet_condition).
     pub fn require(&self, lock: &Lock) -> Result<(), Error> {
-        self.add_condition(Condition::Version(lock.key.clone(), Some(lock.version)))
+        self.add_condition(Condition::Version(lock.key().clone(), Some(lock.version())))
     }
 
     /// Commits only while `leadership` lasts. Otherwise the error [is an unmet condition](Error::is_unmet_condition).

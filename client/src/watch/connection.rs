@@ -162,7 +162,7 @@ impl Connection {
                 (_, None) => return Err(invalid_event("has an event without an id")),
             };
             return Ok(WatchEvent {
-                changes,
+                changes: changes.into_iter().map(Into::into).collect(),
                 cursor,
                 kind,
             });

@@ -1,5 +1,6 @@
 //! Streams of committed changes, which resume by themselves.
 
+mod change;
 mod connection;
 mod full;
 
@@ -19,8 +20,11 @@ use tokio::time::sleep;
 use trandb_common::path;
 
 use self::connection::Connection;
-pub use self::full::{FullWatch, FullWatchEvent};
-use crate::{Change, Client, Error, effect::Effect, error::may_retry, request::read_request};
+pub use self::{
+    change::Change,
+    full::{FullWatch, FullWatchEvent},
+};
+use crate::{Client, Error, effect::Effect, error::may_retry, request::read_request};
 
 /// Delay before a broken watch connects again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
@@ -100,7 +104,7 @@ impl Client {
     /// let present: Vec<_> = client.list("config/").stream().try_collect().await?;
     /// while let Some(event) = events.try_next().await? {
     ///     for change in event.changes {
-    ///         println!("{:?} {} {:?}", change.op, change.key, change.value());
+    ///         println!("{:?} {} {:?}", change.op, change.key, change.value()?);
     ///     }
     /// }
     /// # Ok(())

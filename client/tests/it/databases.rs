@@ -125,7 +125,7 @@ async fn first_write_goes_only_to_the_database_that_has_told_its_id() {
         Step::NoResponse,
     ]);
     let client = two(&script, |builder| builder);
-    client.put("k", "v").idempotent().await.expect("at b");
+    client.put("k", "v").await.expect("at b");
     assert_eq!(script.order()[..4], *"abba");
     assert_eq!(headers(&script)[..4], ["?", "?", ID, ID]);
 }
@@ -134,7 +134,7 @@ async fn first_write_goes_only_to_the_database_that_has_told_its_id() {
 async fn first_write_is_not_sent_without_an_answer() {
     let script = Script::new([Step::MaybeSent, Step::MaybeSent]);
     let client = two(&script, |builder| builder.retries(RetryPolicy::none()));
-    let error = client.put("k", "v").idempotent().await.expect_err("cut");
+    let error = client.put("k", "v").await.expect_err("cut");
     assert_eq!(error.outcome(), Outcome::NotCommitted, "{error}");
     assert!(script.sent().iter().all(|it| it.request.uri() == "/limits"));
 }
@@ -144,7 +144,7 @@ async fn client_asks_once_even_if_the_id_is_missing() {
     let script = Script::new([limits(&[]), written(), written()]);
     let client = two(&script, |builder| builder);
     for _ in 0..2 {
-        client.put("k", "v").idempotent().await.expect("written");
+        client.put("k", "v").await.expect("written");
     }
     assert_eq!(headers(&script), ["?"; 3]);
 }

@@ -108,8 +108,12 @@ async fn failed_write_moves_the_next_call() {
     ] {
         let script = Script::new([step, written()]);
         let client = three(&script);
-        client.put("k", "v").await.expect_err("unknown");
-        client.put("k", "v").await.expect("at b");
+        client
+            .put("k", "v")
+            .without_id()
+            .await
+            .expect_err("unknown");
+        client.put("k", "v").without_id().await.expect("at b");
         assert_eq!(script.order(), "ab");
     }
 }
@@ -135,8 +139,9 @@ async fn concurrent_failures_fail_over_once() {
     steps.push(found());
     let script = Script::new(steps);
     let client = three(&script);
-    let results =
-        futures_util::future::join_all((0..3).map(|_| client.put("k", "v").into_future()));
+    let results = futures_util::future::join_all(
+        (0..3).map(|_| client.put("k", "v").without_id().into_future()),
+    );
     assert!(results.await.iter().all(Result::is_err));
     client.get("k").await.expect("an answer");
     assert_eq!(script.order(), "aaab");
@@ -183,7 +188,7 @@ fn slow_value(seconds: f32) -> Step {
 async fn silent_call_is_hedged_after_a_second() {
     let script = Script::new([Step::NoResponse, Step::NotSent, written(), found()]);
     let client = three(&script);
-    client.put("k", "v").idempotent().await.expect("at c");
+    client.put("k", "v").await.expect("at c");
     assert_eq!(script.waits(), [Duration::from_secs(1), Duration::ZERO]);
     assert_eq!(script.in_flight(), 0);
     client.get("k").await.expect("at c");
@@ -214,7 +219,7 @@ async fn late_conflict_ends_the_call() {
     let conflict = delayed_problem(Duration::from_millis(1500), ErrorCode::PreconditionFailed);
     let script = Script::new([conflict, Step::NoResponse]);
     let client = three(&script);
-    let write = client.put("k", "v").if_absent().idempotent();
+    let write = client.put("k", "v").if_absent();
     assert!(write.await.expect_err("a conflict").is_conflict());
 }
 
@@ -222,12 +227,8 @@ async fn late_conflict_ends_the_call() {
 async fn write_without_an_id_and_a_large_write_are_not_hedged() {
     let script = Script::new([slow_value(3.0), slow_value(3.0)]);
     let client = three(&script);
-    client.put("k", "v").await.expect("at a");
-    client
-        .put("k", vec![0; 65_537])
-        .idempotent()
-        .await
-        .expect("at a");
+    client.put("k", "v").without_id().await.expect("at a");
+    client.put("k", vec![0; 65_537]).await.expect("at a");
     assert_eq!(script.order(), "aa");
 }
 

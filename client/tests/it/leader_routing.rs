@@ -81,7 +81,7 @@ impl Fixture {
     async fn write(&self, shard: u16, steps: Vec<Step>) -> String {
         let before = self.script.sent().len();
         self.script.extend(steps);
-        let _ = self.client.put(key_of(shard), "v").idempotent().await;
+        let _ = self.client.put(key_of(shard), "v").await;
         self.script.order().split_off(before)
     }
 }
@@ -180,7 +180,7 @@ async fn leader_without_room_or_without_an_outcome_is_forgotten() {
 async fn silent_leader_gets_no_further_call_even_without_a_hedge() {
     let it = Fixture::after_lookup(reports(&[2])).await;
     it.script.extend([Step::NoResponse]);
-    let write = it.client.put(key_of(0), "v").into_future();
+    let write = it.client.put(key_of(0), "v").without_id().into_future();
     timeout(Duration::from_millis(1100), write)
         .await
         .expect_err("silent");
@@ -215,7 +215,11 @@ async fn unanswered_leader_write_is_not_retried() {
     for failure in [Step::MaybeSent, problem(ErrorCode::OutcomeUnknown)] {
         let Fixture { script, client } = Fixture::after_lookup(reports(&[2])).await;
         script.extend([failure]);
-        let error = client.put("k", "v").await.expect_err("no answer");
+        let error = client
+            .put("k", "v")
+            .without_id()
+            .await
+            .expect_err("no answer");
         assert_eq!(error.outcome(), Outcome::Unknown);
         assert_eq!(&script.order()[11..], "b");
     }

@@ -94,9 +94,9 @@ async fn stream_follows_all_pages() {
     assert_eq!(
         targets(&script),
         [
-            "/keys?limit=1000",
-            "/keys?after=b&limit=1000",
-            "/keys?after=c&limit=1000"
+            "/keys?limit=1000&hold=30",
+            "/keys?after=b&limit=1000&hold=30",
+            "/keys?after=c&limit=1000&hold=30"
         ]
     );
 }
@@ -109,8 +109,8 @@ async fn stream_uses_start_and_page_size() {
     assert_eq!(
         targets(&script),
         [
-            "/keys?prefix=p&after=pa&limit=1",
-            "/keys?prefix=p&after=pb&limit=1"
+            "/keys?prefix=p&after=pa&limit=1&hold=30",
+            "/keys?prefix=p&after=pb&limit=1&hold=30"
         ]
     );
 }
@@ -159,24 +159,31 @@ async fn malformed_page_is_rejected() {
 }
 
 #[tokio::test]
-async fn deletion_goes_on_behind_its_page_and_reports_errors() {
-    let step = |next: &str| {
+async fn deletion_without_ids_goes_on_until_nothing_remains() {
+    let count = || respond(200, &[], r#"{"count":6}"#);
+    let step = |remaining: u8| {
         respond(
             200,
             &[],
-            format!(r#"{{"deleted":2,"remaining":1,"next":{next}}}"#),
+            format!(r#"{{"deleted":2,"remaining":{remaining},"next":null}}"#),
         )
     };
-    let script = Script::new([step("\"p2\""), step("\"p4\""), step("null")]);
-    let deleted = script.client().list("p").end("p9").delete_all().await;
+    let script = Script::new([count(), step(4), step(2), step(0)]);
+    let deleted = script
+        .client()
+        .list("p")
+        .end("p9")
+        .without_id()
+        .delete_all()
+        .await;
     assert_eq!(deleted.expect("deleted"), 6);
     assert_eq!(
-        targets(&script)[2],
-        "/keys?prefix=p&end=p9&after=p4&all=true"
+        targets(&script)[3],
+        "/keys?prefix=p&end=p9&limit=1000&all=true"
     );
 
-    let script = Script::new([step("\"p2\""), problem(ErrorCode::OutcomeUnknown)]);
-    let deleted = script.client().list("p").delete_all().await;
+    let script = Script::new([count(), step(4), problem(ErrorCode::OutcomeUnknown)]);
+    let deleted = script.client().list("p").without_id().delete_all().await;
     assert_eq!(deleted.expect_err("lost").code(), Some("outcome_unknown"));
 }
 

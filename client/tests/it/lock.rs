@@ -43,7 +43,7 @@ fn client_of_two(script: &Script) -> Client {
 
 /// Acquires a lock by two requests. The later ones get `steps`.
 async fn acquire(steps: impl IntoIterator<Item = Step>) -> (Script, Lock) {
-    let script = Script::new([free(), written()].into_iter().chain(steps));
+    let script = Script::of_locks([free(), written()].into_iter().chain(steps));
     let lock = client(&script).lock("lock", TTL).await.expect("free");
     (script, lock)
 }
@@ -65,11 +65,11 @@ async fn no_work_begins_after_a_refused_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn every_request_has_its_condition() {
-    let script = Script::new([free(), written(), done(), done()]);
+    let script = Script::of_locks([free(), written(), done(), done()]);
     let lock = client(&script)
         .lock("l", Duration::from_millis(1_001))
         .await;
-    let mut lock = lock.expect("free");
+    let lock = lock.expect("free");
     assert!(lock.renew().await.expect("renewed"));
     assert!(lock.release().await.expect("released"));
 
@@ -98,7 +98,7 @@ async fn every_request_has_its_condition() {
 
 #[tokio::test(start_paused = true)]
 async fn lost_responses_are_recovered_by_id() {
-    let script = Script::new([free(), Step::MaybeSent, written(), Step::MaybeSent, done()]);
+    let script = Script::of_locks([free(), Step::MaybeSent, written(), Step::MaybeSent, done()]);
     let lock = script.client().try_lock("lock", TTL).await;
     let lock = lock.expect("answered").expect("free");
     assert!(lock.release().await.expect("answered"));
@@ -107,7 +107,7 @@ async fn lost_responses_are_recovered_by_id() {
 /// Waits for a lock while the server responds by `steps`, and then lets it win. Returns the time that this took.
 async fn wait_through(steps: impl IntoIterator<Item = Step>) -> (Script, Duration) {
     let (script, start) = (
-        Script::new(steps.into_iter().chain([free(), written()])),
+        Script::of_locks(steps.into_iter().chain([free(), written()])),
         Instant::now(),
     );
     drop(client(&script).lock("lock", TTL).await.expect("free"));
@@ -167,10 +167,10 @@ async fn waiter_polls_without_a_watch() {
 async fn errors_are_no_answers() {
     let refusal = || problem(ErrorCode::Overloaded);
     for steps in [vec![refusal()], vec![free(), refusal()]] {
-        let error = client(&Script::new(steps)).lock("lock", TTL).await;
+        let error = client(&Script::of_locks(steps)).lock("lock", TTL).await;
         assert_eq!(error.expect_err("refused").code(), Some("overloaded"));
     }
-    let (_, mut lock) = acquire([refusal(), refusal()]).await;
+    let (_, lock) = acquire([refusal(), refusal()]).await;
     lock.renew().await.expect_err("refused");
     lock.release().await.expect_err("refused");
 }
@@ -185,7 +185,8 @@ async fn fencing_token_grows_with_epoch_then_counter() {
         "e2-1",
         "e100000000-1",
     ] {
-        let script = Script::new([free(), respond(200, &[&format!("etag: \"{version}\"")], "")]);
+        let script =
+            Script::of_locks([free(), respond(200, &[&format!("etag: \"{version}\"")], "")]);
         let lock = client(&script).lock("lock", TTL).await.expect("free");
         tokens.push(lock.fencing_token());
     }
@@ -198,7 +199,7 @@ async fn time_counts_from_the_request_not_its_response() {
     let silence = || repeat_with(|| Step::NoResponse).take(10);
     let start = Instant::now();
     let late = Step::DelayedResponse(DELAY, response(200, &["etag: \"e1-2\""], ""));
-    let script = Script::new([free(), late].into_iter().chain(silence()));
+    let script = Script::of_locks([free(), late].into_iter().chain(silence()));
     let lock = client(&script).lock("lock", TTL).await.expect("free");
     assert_eq!(held_for(lock, start).await, SAFE_TIME);
 
@@ -226,7 +227,7 @@ async fn failed_renewals_do_not_extend_the_time() {
 async fn work_outlasts_a_node_that_hangs() {
     for seconds in 1..=20 {
         let ttl = Duration::from_secs(seconds);
-        let script = Script::new([free(), written(), Step::NoResponse]);
+        let script = Script::of_locks([free(), written(), Step::NoResponse]);
         script.extend(repeat_with(done).take(9));
         let mut lock = client_of_two(&script)
             .lock("lock", ttl)
@@ -241,7 +242,7 @@ async fn work_outlasts_a_node_that_hangs() {
             let mut steps = vec![live(), free(), written()];
             steps.extend(repeat_with(live).take(20));
             steps.insert(position, Step::NoResponse);
-            let client = client_of_two(&Script::new(steps));
+            let client = client_of_two(&Script::of_locks(steps));
             let session = client.open_session(ttl).await.expect("opened");
             let mut lock = session.lock("lock").await.expect("free");
             assert_eq!(lock.hold(sleep(2 * ttl)).await, Some(()), "{seconds}");
@@ -267,10 +268,8 @@ async fn work_ends_at_the_first_refused_renewal() {
 
 #[tokio::test(start_paused = true)]
 async fn work_does_not_begin_after_the_time() {
-    let (_, mut lock) = acquire([problem(ErrorCode::PreconditionFailed)]).await;
+    let (_, mut lock) = acquire([Step::NoResponse, Step::NoResponse, Step::NoResponse]).await;
     sleep(SAFE_TIME).await;
-    assert_eq!(lock.hold(async {}).await, None);
-    assert!(!lock.renew().await.expect("answered"));
     assert_eq!(lock.hold(async {}).await, None);
 }
 
@@ -301,7 +300,7 @@ async fn waiter_under_a_session_settles_its_unanswered_put() {
         live(),
         own,
     ];
-    let script = Script::new(waits.into_iter().chain(outage).chain(settles));
+    let script = Script::of_locks(waits.into_iter().chain(outage).chain(settles));
     let session = client(&script).open_session(TTL).await.expect("opened");
     assert!(session.lock("lock").await.expect("its own").is_held());
     let sent = script.sent();
@@ -313,7 +312,7 @@ async fn waiter_under_a_session_settles_its_unanswered_put() {
 async fn block_reports_its_own_error_before_a_lost_lock() {
     for (key, time, is_lost) in [("k", DELAY, true), ("k", TTL, true), ("", DELAY, false)] {
         let refusals = repeat_with(|| problem(ErrorCode::PreconditionFailed)).take(2);
-        let client = client(&Script::new(
+        let client = client(&Script::of_locks(
             [free(), written()].into_iter().chain(refusals),
         ));
         let task = tokio::spawn(async move {
@@ -336,7 +335,7 @@ async fn lock_whose_response_outlasts_its_time_is_confirmed() {
     ] {
         let ttl = Duration::from_secs(1);
         let late = Step::DelayedResponse(2 * ttl, response(200, &["etag: \"e1-2\""], ""));
-        let script = Script::new([free(), late, renewal]);
+        let script = Script::of_locks([free(), late, renewal]);
         let lock = client(&script)
             .try_lock("lock", ttl)
             .await

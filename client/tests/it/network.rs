@@ -28,7 +28,12 @@ const HALF: &[u8] = b"HTTP/1.1 200 OK\r\netag: \"e1-1\"\r\ncontent-length: 5\r\n
 /// once.
 async fn put_once(act: Action) -> Error {
     let server = TcpServer::start([act, Action::Respond(WRITTEN.into())]).await;
-    let error = server.client().put("k", "v").await.expect_err("no answer");
+    let error = server
+        .client()
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("no answer");
     assert_eq!((server.connections(), error.tries()), (1, 1), "{error}");
     error
 }
@@ -59,10 +64,19 @@ async fn requests_match_the_api_contract() {
     let server = TcpServer::start([Action::Respond(WRITTEN.into())]).await;
     let client = server.client();
     assert_eq!(
-        client.put("a/b", "Ada").await.expect("written"),
+        client
+            .put("a/b", "Ada")
+            .without_id()
+            .await
+            .expect("written"),
         version("e1-2")
     );
-    client.put("empty", "").if_absent().await.expect("written");
+    client
+        .put("empty", "")
+        .without_id()
+        .if_absent()
+        .await
+        .expect("written");
     let requests = server.requests();
     let head = format!(
         "PUT /keys/a%2Fb HTTP/1.1\r\ncontent-type: application/octet-stream\r\n\
@@ -323,7 +337,7 @@ async fn largest_valid_response_is_read() {
 #[tokio::test]
 async fn silent_server_times_out() {
     let server = TcpServer::start([Action::NeverRespond]).await;
-    let call = tokio::spawn(server.client().put("k", "v").into_future());
+    let call = tokio::spawn(server.client().put("k", "v").without_id().into_future());
     while server.requests().is_empty() {
         tokio::task::yield_now().await;
     }
@@ -385,7 +399,11 @@ async fn proxy_error_page_is_no_trandb_error() {
             .mount(&proxy)
             .await;
         let client = Client::connect(proxy.uri()).expect("client");
-        let error = client.put("k", "v").await.expect_err("unknown");
+        let error = client
+            .put("k", "v")
+            .without_id()
+            .await
+            .expect_err("unknown");
         assert_eq!(
             (error.outcome(), error.tries()),
             (Outcome::Unknown, 1),
@@ -419,7 +437,7 @@ async fn overloaded_server_is_retried() {
         .await;
     let client = Client::connect(server.uri()).expect("client");
     assert_eq!(
-        client.put("k", "v").await.expect("written"),
+        client.put("k", "v").without_id().await.expect("written"),
         version("e1-2")
     );
 }
@@ -443,7 +461,11 @@ async fn redirects_are_not_followed() {
         .await;
     let client = Client::connect(server.uri()).expect("client");
     for status in ["301", "302", "307", "308"] {
-        let error = client.put(status, "v").await.expect_err("a redirect");
+        let error = client
+            .put(status, "v")
+            .without_id()
+            .await
+            .expect_err("a redirect");
         assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
         client.get(status).await.expect_err("a redirect");
     }

@@ -23,7 +23,11 @@ fn client(step: Step) -> (Script, Client) {
 
 async fn put(step: Step) -> Error {
     let (script, client) = client(step);
-    let error = client.put("k", "v").await.expect_err("an error");
+    let error = client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("an error");
     assert_eq!((script.sent().len(), error.tries()), (1, 1), "{error}");
     error
 }
@@ -135,7 +139,11 @@ async fn refusal_without_a_body_or_of_a_watch_names_the_key() {
 #[tokio::test]
 async fn put_sends_bytes_and_returns_version() {
     let (script, client) = client(written());
-    let made = client.put("k", &b"\0\xff"[..]).await.expect("written");
+    let made = client
+        .put("k", &b"\0\xff"[..])
+        .without_id()
+        .await
+        .expect("written");
     assert_eq!(made, version("e1-2"));
     let sent = &script.sent()[0].request;
     assert_eq!(
@@ -205,10 +213,14 @@ async fn success_without_version_leaves_outcome_unknown() {
 #[tokio::test]
 async fn delete_accepts_only_204() {
     let (script, deleting) = client(respond(204, &[], ""));
-    deleting.delete("k").await.expect("deleted");
+    deleting.delete("k").without_id().await.expect("deleted");
     assert_eq!(script.sent()[0].request.method(), Method::DELETE);
     let (_, deleting) = client(respond(200, &[], "deleted"));
-    let error = deleting.delete("k").await.expect_err("not the contract");
+    let error = deleting
+        .delete("k")
+        .without_id()
+        .await
+        .expect_err("not the contract");
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
 

@@ -73,9 +73,14 @@ async fn unknown_outcome_write_is_sent_once() {
             let client = script.configure(|b| b.endpoint("http://a").endpoint("http://b"));
             let error = if delete {
                 // A 200 violates the contract of DELETE, like a 200 without a version for a PUT.
-                client.delete("k").await.expect_err("unknown")
+                client.delete("k").without_id().await.expect_err("unknown")
             } else {
-                client.put("k", "v").await.map(|_| ()).expect_err("unknown")
+                client
+                    .put("k", "v")
+                    .without_id()
+                    .await
+                    .map(|_| ())
+                    .expect_err("unknown")
             };
             assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
             assert_eq!((script.sent().len(), error.tries()), (1, 1), "{error}");
@@ -114,7 +119,12 @@ async fn uncommitted_write_is_retried() {
 #[tokio::test(start_paused = true)]
 async fn unknown_second_attempt_ends_the_retries() {
     let script = Script::new([problem(ErrorCode::LockTimeout), Step::MaybeSent, written()]);
-    let error = script.client().put("k", "v").await.expect_err("unknown");
+    let error = script
+        .client()
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("unknown");
     assert_eq!((error.outcome(), error.tries()), (Outcome::Unknown, 2));
 }
 
@@ -124,7 +134,11 @@ async fn write_is_not_retried_near_deadline() {
     let refusal = || delayed_problem(ms(3_000), ErrorCode::ShardUnavailable);
     let script = Script::new([refusal(), refusal(), refusal()]);
     let client = script.configure(|b| b.endpoint("http://a").timeout(ms(10_000)));
-    let error = client.put("k", "v").await.expect_err("refused");
+    let error = client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("refused");
     assert_eq!(
         (error.outcome(), error.tries()),
         (Outcome::NotCommitted, 2),
@@ -242,6 +256,7 @@ async fn attempt_timeout_applies_only_to_reads() {
     let error = script
         .configure(limits)
         .put("k", "v")
+        .without_id()
         .await
         .expect_err("unknown");
     assert_eq!(begun.elapsed(), ms(5000));
@@ -262,7 +277,7 @@ async fn timeout_names_the_servers_earlier_error() {
         both.timeout(Duration::from_nanos(451_074_933))
     };
     let read = script().configure(limits).get("k").await.expect_err("late");
-    let write = script().configure(limits).put("k", "v").await;
+    let write = script().configure(limits).put("k", "v").without_id().await;
     let write = write.expect_err("late");
     for error in [&read, &write] {
         let expected = "http://b: no response within 451ms; another attempt got 503 shard_unavailable: scripted";
@@ -404,18 +419,25 @@ async fn writes_without_an_id_are_sent_once() {
     let client = script.client();
     for error in [
         client.add("k", 1).without_id().await.expect_err("lost"),
-        client.set_if_greater("k", 1).await.expect_err("lost"),
+        client
+            .set_if_greater("k", 1)
+            .without_id()
+            .await
+            .expect_err("lost"),
         client
             .append("k", "v")
             .without_id()
             .await
             .expect_err("lost"),
-        client.set_ttl("k", ms(1_000)).await.expect_err("lost"),
-        client.persist("k").await.expect_err("lost"),
+        client
+            .set_ttl("k", ms(1_000))
+            .without_id()
+            .await
+            .expect_err("lost"),
+        client.persist("k").without_id().await.expect_err("lost"),
         client.list("k").delete_page().await.expect_err("lost"),
-        client.list("k").delete_all().await.expect_err("lost"),
     ] {
         assert_eq!((error.outcome(), error.tries()), (Outcome::Unknown, 1));
     }
-    assert_eq!(script.sent().len(), 7);
+    assert_eq!(script.sent().len(), 6);
 }

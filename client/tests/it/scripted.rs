@@ -47,12 +47,23 @@ struct Inner {
     steps: Mutex<VecDeque<Step>>,
     sent: Mutex<Vec<Sent>>,
     in_flight: AtomicUsize,
+    ignores_transactions: bool,
 }
 
 impl Script {
     /// Creates a script with one step per request, in order. An unexpected request fails the test.
     pub(crate) fn new(steps: impl IntoIterator<Item = Step>) -> Self {
+        Self::with(steps, false)
+    }
+
+    /// Like [`new`](Self::new), but the acknowledgements in the background take no step, and are not recorded.
+    pub(crate) fn of_locks(steps: impl IntoIterator<Item = Step>) -> Self {
+        Self::with(steps, true)
+    }
+
+    fn with(steps: impl IntoIterator<Item = Step>, ignores_transactions: bool) -> Self {
         Self(Arc::new(Inner {
+            ignores_transactions,
             begun: Instant::now(),
             steps: Mutex::new(steps.into_iter().collect()),
             sent: Mutex::default(),
@@ -115,6 +126,12 @@ impl Transport for Script {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
+        if self.0.ignores_transactions && request.uri() == "/transactions" {
+            return Ok(problem_response(&Problem::new(
+                ErrorCode::Conflict,
+                "ignored",
+            )));
+        }
         let _guard = InFlightGuard::new(&self.0.in_flight);
         self.0.sent.lock().expect("lock").push(Sent {
             at: self.0.begun.elapsed(),

@@ -444,9 +444,9 @@ async fn idempotent_write_is_retried_under_its_id() {
         respond(204, &[], ""),
     ]);
     let client = script.client();
-    let new = client.put("a", "1").idempotent().await.expect("written");
+    let new = client.put("a", "1").await.expect("written");
     assert_eq!(new, version("e1-2"));
-    client.delete("a").idempotent().await.expect("deleted");
+    client.delete("a").await.expect("deleted");
     let id = |request: &Request<Bytes>| request.headers()["idempotency-key"].clone();
     let sent = script.sent();
     assert_eq!(id(&sent[0].request), id(&sent[1].request));
@@ -469,7 +469,7 @@ async fn outcome_stays_unknown_without_proof() {
         script.configure(|builder| builder.retries(RetryPolicy::none()))
     };
     for ending in endings {
-        let put = client(ending()).put("a", "1").idempotent().await;
+        let put = client(ending()).put("a", "1").await;
         let run = client(ending()).transaction(|tx| async move { tx.add("a", 1) });
         for error in [put.expect_err("lost"), run.await.expect_err("lost")] {
             assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
@@ -594,7 +594,7 @@ async fn unknown_outcome_is_retryable_only_under_an_id_of_the_caller() {
     let client = script.configure(|builder| builder.retries(RetryPolicy::none()));
     let errors = [
         client.commit(write_a()).await.err(),
-        client.put("a", "1").idempotent().await.err(),
+        client.put("a", "1").await.err(),
         client.commit_as(TransactionId(7), write_a()).await.err(),
     ];
     let verdicts = errors.map(|error| error.map(|it| (it.outcome(), it.is_retryable())));

@@ -58,7 +58,11 @@ async fn container_injects_faults() {
     let container = start(TranDb::default().with_faults("unknown=100%")).await;
     let container = container.expect("a container");
     let client = container.client().await.expect("a client");
-    let error = client.put("k", "v").await.expect_err("a fault");
+    let error = client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("a fault");
     assert_eq!(
         (error.code(), error.outcome()),
         (Some("outcome_unknown"), Outcome::Unknown)

@@ -22,7 +22,9 @@ pub(crate) async fn write(deployment: &Deployment<'_>, tally: &Tally) {
     for bytes in VALUE_BYTES {
         for number in 0..WRITES_MAX {
             let client = deployment.client(deployment.member_in_turn(turn));
-            let put = client.put(format!("{PREFIX}{bytes}/{number}"), vec![b'b'; bytes]);
+            let put = client
+                .put(format!("{PREFIX}{bytes}/{number}"), vec![b'b'; bytes])
+                .without_id();
             let Err(error) = put.await else {
                 continue;
             };
@@ -41,7 +43,12 @@ pub(crate) async fn delete(deployment: &Deployment<'_>) -> anyhow::Result<()> {
     let mut turns = 0..;
     retry("the ballast is deleted", async || {
         let host = deployment.member_in_turn(turns.next().unwrap_or_default());
-        deployment.client(host).list(PREFIX).delete_all().await?;
+        deployment
+            .client(host)
+            .list(PREFIX)
+            .without_id()
+            .delete_all()
+            .await?;
         Ok(())
     })
     .await

@@ -2,7 +2,8 @@
 //! library.
 //!
 //! Each step of a schedule has a [`Delivery`] with delays and at most one [`NetworkFault`].
-//! Automatic retries have the same delays, but no fault.
+//! Automatic retries have the same delays, but no fault. An acknowledgement in a request of its own is dropped, since it
+//! belongs to no step.
 //!
 //! A duplicated request without a transaction id counts as a second operation. It is recorded as an
 //! operation of its own process, from its delivery to its response, since it can take effect at a
@@ -23,6 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use trandb_client::{BodyStream, Endpoint, Transport, TransportError};
+use trandb_common::{ErrorCode, PROBLEM_CONTENT_TYPE, Problem};
 
 use crate::{
     counts::Tally,
@@ -376,6 +378,15 @@ impl<D: Backend> Transport for ClientTransport<D> {
         endpoint: &Endpoint,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, TransportError> {
+        if http_inspection::is_acknowledgement(&request) {
+            // The client ignores this response, and sends no second copy.
+            let problem = Problem::new(ErrorCode::Conflict, "the acknowledgement is dropped");
+            let head = Response::builder()
+                .status(problem.status)
+                .header("content-type", PROBLEM_CONTENT_TYPE);
+            let body = serde_json::to_vec(&problem).expect("JSON");
+            return Ok(head.body(body.into()).expect("a response"));
+        }
         let shared = &self.network.shared;
         if request.uri() == "/cluster" {
             // The client library fetches the cluster's status on its own.

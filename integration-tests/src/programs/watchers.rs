@@ -173,7 +173,7 @@ fn of_plain(change: &trandb_client::Change) -> Change {
     let row = Row {
         key: change.key.to_string(),
         version: change.version.map(|version| version.to_string()),
-        value: change.value(),
+        value: change.value().unwrap_or_default(),
         size: change.size.and_then(|size| size.try_into().ok()),
         ttl: None,
     };

@@ -60,6 +60,17 @@ pub fn identified_request(request: &Request<Bytes>) -> Option<IdentifiedRequest>
     })
 }
 
+/// Returns whether a request only acknowledges outcomes.
+pub fn is_acknowledgement(request: &Request<Bytes>) -> bool {
+    request.uri().path() == "/transactions"
+        && minicbor_serde::from_slice::<wire::Request>(request.body()).is_ok_and(|request| {
+            request.id.is_none()
+                && request
+                    .check_acknowledged()
+                    .is_ok_and(|ids| !ids.is_empty())
+        })
+}
+
 /// Returns the transaction that a request aborts.
 pub fn aborted_transaction(request: &Request<Bytes>) -> Option<TransactionId> {
     let rest = request.uri().path().strip_prefix("/transactions/")?;

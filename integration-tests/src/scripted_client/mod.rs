@@ -190,9 +190,9 @@ impl<D: Backend> ScriptedClient<D> {
                     Some(Precondition::Absent) | None => delete,
                 };
                 let delete = if self.writes_with_ids {
-                    delete.idempotent()
-                } else {
                     delete
+                } else {
+                    delete.without_id()
                 };
                 delete.await.map(|()| Completion::Deleted)
             }
@@ -232,9 +232,9 @@ impl<D: Backend> ScriptedClient<D> {
             Some(Precondition::Version(version)) => put.if_version(version),
         };
         let put = if self.writes_with_ids {
-            put.idempotent()
-        } else {
             put
+        } else {
+            put.without_id()
         };
         put.await.map(Completion::Written)
     }

@@ -160,6 +160,16 @@ async fn token_for_the_keys_of_a_backup_can_restore_it() {
         );
     }
     assert_eq!(servers.ok(&servers.at_secured("list")), "app/1\napp/2");
+
+    // The token may not open a snapshot of all keys, but a listing does.
+    let run = |command: &str| servers.ok(&servers.at_secured(command));
+    run("delete app/2");
+    run(&format!(
+        "put app/2 two --session {}",
+        run("session open --ttl 1h")
+    ));
+    assert_eq!(run("export"), run("export app/"));
+    assert!(run("export").ends_with(r#""text":"two","ttl":3600}"#));
 }
 
 #[tokio::test]

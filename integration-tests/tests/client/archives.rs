@@ -303,7 +303,7 @@ async fn full_watch_changes_nothing_for_other_watchers() {
         let changes: Vec<_> = event
             .changes
             .iter()
-            .map(|it| (it.key.as_str(), it.value().is_some()))
+            .map(|it| (it.key.as_str(), it.value().is_ok()))
             .collect();
         assert_eq!(changes, [(key, has_value)]);
     }

@@ -192,7 +192,11 @@ impl Step {
             "delete_range" => json!(client.delete_range(self.range()).await?),
             "set_ttl" => json!(client.set_ttl(self.key(), self.seconds()).await?),
             "persist" => json!(client.persist(self.key()).await?),
-            "try_lock" => json!(client.try_lock(self.key(), lock_ttl).await?.is_some()),
+            "try_lock" => {
+                // A drop would release the lock.
+                let lock = client.unguarded().try_lock(self.key(), lock_ttl).await?;
+                json!(lock.map(std::mem::forget).is_some())
+            }
             "with_lock" => {
                 let work = async |lock: &Lock| run(client, &self.inner, Some(lock)).await;
                 client

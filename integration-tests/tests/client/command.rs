@@ -183,12 +183,10 @@ fn token_of_some_prefixes_imports_and_exports_them() {
     for part in ["imported 70 keys: ", "line 71: 403", "--from-line 71 "] {
         assert!(ran.stderr.contains(part), "{part}: {ran:?}");
     }
-    for (export, keys, is_consistent) in
-        [("export --json", 70, false), ("export --json a/", 40, true)]
-    {
+    for (export, keys) in [("export --json", 70), ("export --json a/", 40)] {
         let ran = run(export, "");
         assert_eq!(sum(&ran.stdout), keys, "{ran:?}");
-        assert_eq!(json(&ran.stderr)["consistent"], is_consistent, "{export}");
+        assert_eq!(json(&ran.stderr)["consistent"], true, "{export}");
     }
     assert_eq!(run("export c/", "").code, Some(4));
     assert_eq!(run("delete --all", "").code, Some(4));
@@ -202,8 +200,6 @@ fn failure_of_a_later_request_fails_the_command() {
     fail_second("503");
     assert_eq!(shell.code("list --retries=0"), Some(5));
 
-    // The first write is followed by its acknowledgement.
-    shell.0.inject("none");
     fail_second("503");
     // Two objects of one key need two requests.
     let records = "{\"key\":\"a\",\"text\":\"\"}\n{\"key\":\"a\",\"text\":\"\"}\n";
@@ -212,6 +208,8 @@ fn failure_of_a_later_request_fails_the_command() {
         Some(5)
     );
 
+    // A count precedes the first step.
+    shell.0.inject("none");
     fail_second("unknown,committed=no");
     let ran = shell.feed("delete --prefix k --no-id", "");
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(6), ""));
@@ -519,10 +517,19 @@ fn write_without_an_id_keeps_its_other_options() {
 }
 
 #[test]
-fn export_without_keys_replaces_its_file() {
-    for option in ["", " --no-snapshot"] {
-        let (shell, old) = (Shell::with(["a"]), file("old"));
-        shell.ok(&format!("export b -o {}{option}", old.path().display()));
-        assert_eq!(fs::read_to_string(old.path()).expect("a file"), "");
+fn export_without_keys_replaces_only_a_file_without_keys() {
+    let (shell, folder) = (Shell::with(["a"]), tempfile::tempdir().expect("a folder"));
+    for name in ["plain", "packed.gz"] {
+        let path = folder.path().join(name);
+        let export = |prefix| format!("export {prefix} -o {} --json", path.display());
+        for prefix in ["b", "b", "a"] {
+            shell.ok(&export(prefix));
+        }
+        let good = fs::read(&path).expect("a file");
+        assert_eq!(
+            json(&shell.feed(&export("b"), "").stderr)["reason"],
+            "last_copy"
+        );
+        assert_eq!(fs::read(&path).expect("a file"), good);
     }
 }

@@ -13,11 +13,12 @@ const TTL: Duration = Duration::from_secs(3);
 #[tokio::test(start_paused = true)]
 async fn expired_keys_free_their_memory_unread() {
     let (server, client) = in_process(&["--shards=2"]);
-    client.put("stays", "").await.expect("written");
+    client.put("stays", "").without_id().await.expect("written");
     let before = server.memory.used();
     for number in 0..1_000 {
         client
             .put(format!("k{number}"), "")
+            .without_id()
             .ttl(TTL)
             .await
             .expect("written");
@@ -37,6 +38,7 @@ async fn expired_keys_free_their_memory_unread() {
 #[tokio::test(start_paused = true)]
 async fn former_lock_holder_is_fenced() {
     let (_server, client) = in_process(&[]);
+    let client = client.unguarded();
     let mut former = client.lock("lock", TTL).await.expect("free");
     assert!(
         client
@@ -45,15 +47,16 @@ async fn former_lock_holder_is_fenced() {
             .expect("answered")
             .is_none()
     );
-    let current = client.lock("lock", TTL).await.expect("expired");
+    client.delete("lock").await.expect("deleted");
+    let current = client.lock("lock", TTL).await.expect("free");
     assert!(current.fencing_token() > former.fencing_token());
     for (lock, is_held) in [(&former, false), (&current, true)] {
         let tx = client.begin();
         tx.require(lock).expect("open");
         assert_eq!(tx.commit().await.is_ok(), is_held);
     }
-    assert_eq!(former.hold(async {}).await, None);
     assert!(!former.renew().await.expect("answered"));
+    assert_eq!(former.hold(async {}).await, None);
     assert!(!former.release().await.expect("answered"));
     assert!(current.release().await.expect("answered"));
 }
@@ -98,8 +101,10 @@ async fn transaction_reads_its_own_additions() {
 #[tokio::test(start_paused = true)]
 async fn read_of_the_lock_does_not_lift_the_fence() {
     let (_server, client) = in_process(&[]);
+    let client = client.unguarded();
     let former = client.lock("lock", TTL).await.expect("free");
-    let _current = client.lock("lock", TTL).await.expect("expired");
+    client.delete("lock").await.expect("deleted");
+    let _current = client.lock("lock", TTL).await.expect("free");
     for reads_first in [true, false] {
         let tx = client.begin();
         if reads_first {

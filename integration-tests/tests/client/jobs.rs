@@ -396,9 +396,10 @@ async fn periodic_job_runs_at_once_then_once_in_a_period_and_makes_up_none() -> 
 
 #[tokio::test(start_paused = true)]
 async fn periodic_job_commits_without_its_lock() -> Result<(), Error> {
-    let client = &Network::start(&[]).client();
+    let network = Network::start(&[]);
+    let (client, other) = (&network.client(), &network.client());
     let job = client.every("report", LONG, |tx| async move {
-        client.delete("every/report/lock").await?;
+        other.delete("every/report/lock").await?;
         after(15).await;
         Ok(tx.add("rounds", 1)?)
     })?;
@@ -409,10 +410,11 @@ async fn periodic_job_commits_without_its_lock() -> Result<(), Error> {
 
 #[tokio::test(start_paused = true)]
 async fn periodic_job_that_a_rival_has_overtaken_writes_nothing() -> Result<(), Error> {
-    let client = &Network::start(&[]).client();
+    let network = Network::start(&[]);
+    let (client, other) = (&network.client(), &network.client());
     let job = client.every("report", LONG, |tx| async move {
-        client.delete("every/report/lock").await?;
-        let rival = client.every("report", LONG, |tx| async move { Ok(tx.add("rounds", 1)?) })?;
+        other.delete("every/report/lock").await?;
+        let rival = other.every("report", LONG, |tx| async move { Ok(tx.add("rounds", 1)?) })?;
         rival.run_until(after(1), MINUTE).await;
         Ok(tx.add("rounds", 1)?)
     })?;

@@ -328,8 +328,7 @@ impl Run {
         let (reverse, limit) = (self.rng.bool(), self.rng.usize(1..4));
         let (range, keys) = self.draw_range(reverse);
         let range = range.limit(limit);
-        let consistent = self.rng.bool().then_some(true);
-        let read = consistent.map_or(range.clone(), |_| range.clone().consistent());
+        let read = range.clone().consistent(self.rng.bool());
         let rows = self.list_all(read.clone(), keys).await;
         assert!(
             rows.is_sorted_by(|one, next| (one.key < next.key) != reverse),
@@ -339,22 +338,20 @@ impl Run {
             read.page().await.expect("listed"),
             &rows[..limit.min(rows.len())],
         );
-        assert_eq!(
-            (&page.keys[..], page.consistent),
-            (first, consistent),
-            "{range:?}"
-        );
+        assert_eq!(page.keys, first, "{range:?}");
         if reverse {
             return;
         }
         let counted = read.count().await.expect("counted");
-        assert_eq!(
-            (counted.count, counted.consistent),
-            (rows.len() as u64, consistent)
-        );
+        assert_eq!(counted.count, rows.len() as u64);
 
         let deleted = match self.rng.u8(..6) {
             0 => {
+                let range = if self.rng.bool() {
+                    range
+                } else {
+                    range.without_id()
+                };
                 assert_eq!(
                     range.delete_all().await.expect("deleted"),
                     rows.len() as u64
@@ -391,11 +388,7 @@ async fn send(
 ) -> Result<Option<String>, Error> {
     fn configure<T>(update: KeyUpdate<T>, ttl: Option<Duration>, has_id: bool) -> KeyUpdate<T> {
         let update = ttl.into_iter().fold(update, KeyUpdate::ttl);
-        if has_id {
-            update.idempotent()
-        } else {
-            update.without_id()
-        }
+        if has_id { update } else { update.without_id() }
     }
     let ttl = write.ttl().map(nearly);
     let version = match condition {
@@ -409,18 +402,18 @@ async fn send(
                 Some(Condition::Absent) => put.if_absent(),
                 _ => version.into_iter().fold(put, Put::if_version),
             };
-            if has_id { put.idempotent() } else { put }.await?;
+            if has_id { put } else { put.without_id() }.await?;
         }
         Mutation::Delete { key } => {
             let delete = version
                 .into_iter()
                 .fold(client.delete(key), Delete::if_version);
-            if has_id { delete.idempotent() } else { delete }.await?;
+            if has_id { delete } else { delete.without_id() }.await?;
         }
         Mutation::SetTtl { key, .. } => {
             let change = ttl.map_or(client.persist(&key), |ttl| client.set_ttl(&key, ttl));
             let change = version.into_iter().fold(change, SetTtl::if_version);
-            let change = if has_id { change.idempotent() } else { change };
+            let change = if has_id { change } else { change.without_id() };
             return Ok(change.await?.then(String::new));
         }
         Mutation::Update { key, update, .. } => {

@@ -242,10 +242,7 @@ async fn error_tells_the_truth_about_its_write() {
         client.add("a", 1).without_id().await.map(drop)
     })
     .await;
-    fail_each_step("211111", async |client| {
-        client.add("a", 1).idempotent().await.map(drop)
-    })
-    .await;
+    fail_each_step("211111", async |client| client.add("a", 1).await.map(drop)).await;
     fail_each_step("-----1", async |client| {
         let step = client.list("").limit(5).delete_page().await?;
         assert_eq!((step.deleted, step.remaining), (5, 1));
@@ -267,7 +264,7 @@ async fn read_is_complete_or_fails() {
         assert!(client.get("a").await?.is_some());
         assert_eq!(values(client).await?, "111111");
         assert_eq!(client.list("").await?.keys.len(), KEYS.len());
-        assert_eq!(client.list("").consistent().count().await?.count, 6);
+        assert_eq!(client.list("").count().await?.count, 6);
         assert_eq!(
             client.transaction_status(SETUP).await?,
             Some(TransactionStatus::Committed)

@@ -56,7 +56,7 @@ async fn values_have_their_bounds_order_and_pages() {
     for (list, expected) in [
         (list(), "p/1=1 p/2=1 p/3=1 p/4=1"),
         (list().reverse().end("p/4"), "p/3=1 p/2=1 p/1=1"),
-        (list().start("p/3").consistent(), "p/3=1 p/4=1"),
+        (list().start("p/3"), "p/3=1 p/4=1"),
         (list().after("p/3").limit(10_000), "p/4=1"),
         (client.list("").start("p/4"), "p/4=1 q=1"),
     ] {
@@ -279,7 +279,8 @@ async fn condition_that_derives_from_a_stale_read_is_retried() {
     let client = &client;
     let paid = client.transaction(|tx| async move {
         let price = tx.get_range(range()).await?.len();
-        client.delete("p/2").await?;
+        let rival = tokio::spawn(client.delete("p/2").into_future());
+        rival.await.expect("no panic")?;
         tx.require_at_least("account", price.try_into().expect("small"))?;
         tx.put("order", price.to_string())
     });

@@ -30,7 +30,7 @@ async fn keys_go_in_one_event_at_the_close_or_the_expiry() -> Result<(), Error> 
         let id = session.id();
         assert_eq!(session.ttl(), TTL);
         client.put("a", "").session(id).await?;
-        client.add("b", 1).session(id).idempotent().await?;
+        client.add("b", 1).session(id).await?;
         let tx = client.begin();
         tx.delete_range(KeyRange::prefix("c"))?;
         tx.put_in_session("c", "", id)?;
@@ -44,6 +44,8 @@ async fn keys_go_in_one_event_at_the_close_or_the_expiry() -> Result<(), Error> 
         if closes {
             session.close().await?;
             assert_eq!(contents(&client, "").await, ["e-leaves="]);
+        } else {
+            session.detach();
         }
         let event = next_event(&mut events).await;
         assert_eq!(
@@ -119,7 +121,7 @@ async fn full_session_refuses_a_further_key() -> Result<(), Error> {
 async fn hold_outlasts_a_failover_and_ends_before_the_keys_do() -> Result<(), Error> {
     let network = Network::start(&[]);
     let (client, reader) = (network.client(), network.direct_client());
-    let id = client.open_session(TTL).await?.id();
+    let id = client.open_session(TTL).await?.detach();
     client.put("k", "").session(id).await?;
     let session = client.session_by_id(id);
     let work = async {
@@ -148,11 +150,7 @@ async fn lost_responses_are_retried() -> Result<(), Error> {
         server.inject(fault);
         assert!(session.renew().await?);
         server.inject(fault);
-        client
-            .put("k", "")
-            .session(session.id())
-            .idempotent()
-            .await?;
+        client.put("k", "").session(session.id()).await?;
         // Only the write of the lock can have this fault.
         server.inject("outcome=unknown");
         let _lock = session
@@ -190,11 +188,14 @@ async fn waiter_is_woken_by_its_watch_also_after_a_failover() -> Result<(), Erro
 
 #[tokio::test(start_paused = true)]
 async fn waiter_keeps_its_session_and_follows_a_dead_holder() -> Result<(), Error> {
-    let client = Network::start(&[]).client();
-    let mut former = client.open_session(5 * TTL).await?.lock("lock").await?;
+    let network = Network::start(&[]);
+    let (dead, client) = (network.client(), network.direct_client());
+    let mut former = dead.open_session(5 * TTL).await?.lock("lock").await?;
+    network.set_down(&[A, B]);
     // Shorter than the time between the reads of a waiter.
     let session = client.open_session(Duration::from_secs(2)).await?;
     let mut lock = session.lock("lock").await?;
+    network.set_down(&[]);
     assert!(lock.fencing_token() > former.fencing_token());
     assert_eq!(lock.hold(sleep(TTL)).await, Some(()));
     assert_eq!(former.hold(async {}).await, None);
@@ -251,13 +252,15 @@ async fn taking_a_lock_does_not_lengthen_the_work_under_its_session() -> Result<
 async fn waiter_is_woken_by_every_end_of_a_lock() -> Result<(), Error> {
     let second = Duration::from_secs(1);
     for end in ["expiry", "session", "range"] {
-        let client = Network::start(&[]).client();
-        let session = client.open_session(second).await?;
+        let network = Network::start(&[]);
+        let (dead, client) = (network.client(), network.direct_client());
+        let session = dead.open_session(second).await?;
         let _held = match end {
-            "expiry" => client.lock("lock", second).await?,
+            "expiry" => dead.lock("lock", second).await?,
             "session" => session.lock("lock").await?,
-            _ => client.lock("lock", TTL).await?,
+            _ => dead.lock("lock", TTL).await?,
         };
+        network.set_down(&[A, B]);
         let prefix = if end == "range" { "lo" } else { "other" };
         let delete = async {
             sleep(second).await;
@@ -283,9 +286,9 @@ async fn every_page_shows_the_time_of_a_session_only_on_request() -> Result<(), 
     tx.commit().await?;
     let (list, snapshot) = (client.list("").limit(1), client.snapshot("", TTL).await?);
     for (list, expected) in [
-        (list.clone(), None),
-        (list.clone().session_ttl(), Some(TTL)),
-        (list.session_ttl().reverse().consistent(), Some(TTL)),
+        (list.clone().consistent(false), None),
+        (list.clone().consistent(false).session_ttl(), Some(TTL)),
+        (list.session_ttl().reverse(), Some(TTL)),
         (snapshot.list("").limit(1), Some(TTL)),
     ] {
         let times = list
@@ -297,14 +300,12 @@ async fn every_page_shows_the_time_of_a_session_only_on_request() -> Result<(), 
 }
 
 #[tokio::test(start_paused = true)]
-async fn short_holds_learn_that_the_key_of_their_lock_is_gone() -> Result<(), Error> {
+async fn idle_lock_learns_that_its_key_is_gone() -> Result<(), Error> {
     let client = Network::start(&[]).client();
     let session = client.open_session(TTL).await?;
     let mut lock = session.lock("l").await?;
     client.delete("l").await?;
     sleep(TTL / 2).await;
-    assert!((TTL / 3..TTL / 2).contains(&session.time_left()));
-    assert!(session.renew().await?);
     assert_eq!(lock.hold(async {}).await, None);
     assert!(session.is_held() && !lock.is_held());
     Ok(())

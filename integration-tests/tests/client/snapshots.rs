@@ -224,7 +224,7 @@ async fn initial_watch_begins_again_after_a_cut_and_resumes_once_synced() -> Res
             event
                 .changes
                 .iter()
-                .map(|change| (change.key.to_string(), change.value())),
+                .map(|change| (change.key.to_string(), change.value().expect("small"))),
         );
     };
     assert!(

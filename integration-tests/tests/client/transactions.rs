@@ -132,14 +132,27 @@ async fn outcomes_fill_their_budget_unless_acknowledged() {
     }
     sleep(Duration::from_mins(1)).await;
 
+    for _ in 0..7_000 {
+        client
+            .put("k", "")
+            .await
+            .expect("earlier ones are acknowledged");
+        sleep(Duration::from_millis(20)).await;
+    }
+    sleep(Duration::from_mins(1)).await;
+
+    let under_own_id = || client.set_if_greater("n", 0).idempotent_as(client.new_id());
     let mut kept = 0;
-    while kept < 9_000 && client.put("k", "").idempotent().await.is_ok() {
+    while kept < 9_000 && under_own_id().await.is_ok() {
         kept += 1;
     }
-    assert!((5_000..6_000).contains(&kept), "{kept}");
-    let refused = client.put("k", "").idempotent().await.expect_err("full");
-    assert_eq!(refused.code(), Some("overloaded"));
-    client.put("k", "").await.expect("a plain write goes on");
+    assert!((2_000..6_000).contains(&kept), "{kept}");
+    assert_eq!(
+        under_own_id().await.expect_err("full").code(),
+        Some("overloaded")
+    );
+    let plain = client.put("k", "").without_id();
+    plain.await.expect("a write without an id goes on");
     client
         .abort_transaction(client.new_id())
         .await

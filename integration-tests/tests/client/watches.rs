@@ -120,8 +120,7 @@ async fn undecided_write_delays_no_watch() {
         part,
     };
     let _ = execute(Command::Prepare(Box::new(prepare))).await;
-    let count = client.list("").consistent().count().await.expect("counted");
-    assert_eq!(count.consistent, Some(false));
+    client.list("").count().await.expect_err("undecided");
     let start = Instant::now();
     let _events = client.watch("").await.expect("begun");
     assert_eq!(start.elapsed(), Duration::ZERO);
@@ -149,8 +148,8 @@ async fn events_cross_a_socket_until_shutdown() {
         for events in &mut all {
             let event = events.try_next().await.expect("open").expect("an event");
             assert_eq!(
-                event.changes[0].value(),
-                is_included.then(|| value.clone().into())
+                event.changes[0].value().ok(),
+                is_included.then(|| Some(value.clone().into()))
             );
         }
     }

@@ -277,12 +277,7 @@ async fn export_and_repair_have_the_true_times_to_live() {
     for key in ["k/aged", "k/longer", "k/shorter"] {
         client.put(key, "v").ttl(HOUR).await.expect("written");
     }
-    for command in ["export k/session", "export k/session --no-snapshot"] {
-        assert!(
-            cli(address, command, 0).contains(r#""ttl":3600"#),
-            "{command}"
-        );
-    }
+    assert!(cli(address, "export k/session", 0).contains(r#""ttl":3600"#));
 
     let backup = folder.path().join("backup").display().to_string();
     cli(address, &format!("backup {backup}"), 0);

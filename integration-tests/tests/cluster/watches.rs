@@ -31,7 +31,6 @@ async fn watch_outlives_every_node() {
     client
         .put("lease", "")
         .ttl(Duration::from_hours(1))
-        .idempotent()
         .await
         .expect("written");
     let sums = |events: trandb_client::WatchStream| {
@@ -42,7 +41,7 @@ async fn watch_outlives_every_node() {
         timeout(
             TEST_TIMEOUT,
             events
-                .map(|changes| (changes.len(), changes[0].value()))
+                .map(|changes| (changes.len(), changes[0].value().expect("small")))
                 .take(6)
                 .collect::<Vec<_>>(),
         )

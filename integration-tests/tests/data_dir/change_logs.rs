@@ -66,9 +66,8 @@ async fn flood(client: &Client, directory: &Path) -> Cursors {
     overwrite(client, WRITES).await;
     let expired = client.watch("").after(&old).await.expect_err("dropped");
     assert_eq!(expired.code(), Some("cursor_expired"));
-    let counted = client.list("k").consistent().count().await;
-    let counted = counted.expect("counted");
-    assert_eq!((counted.count, counted.consistent), (KEYS, Some(true)));
+    let counted = client.list("k").count().await;
+    assert_eq!(counted.expect("counted").count, KEYS);
 
     let (stored, snapshots) = (KEYS * u64::from(VALUE_BYTES), directory.join("snapshots"));
     eventually("a snapshot", async || bytes_below(&snapshots) > MIB).await;

@@ -40,7 +40,7 @@ use crate::{
 /// client.put("user/1", "Ada").await?;
 ///
 /// server.inject("outcome=unknown,committed=yes");
-/// let error = client.put("user/1", "Byron").await.unwrap_err();
+/// let error = client.put("user/1", "Byron").without_id().await.unwrap_err();
 /// assert_eq!(error.outcome(), trandb_client::Outcome::Unknown);
 /// assert_eq!(client.get("user/1").await?.unwrap().value, "Byron");
 /// # Ok(())

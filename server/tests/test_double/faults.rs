@@ -27,7 +27,7 @@ async fn committed_decides_an_unknown_write() {
             let (server, client) = start().await;
             let fault = format!("{failure},committed={committed}");
             server.inject(&fault);
-            let error = client.put("k", "v").await.expect_err(&fault);
+            let error = client.put("k", "v").without_id().await.expect_err(&fault);
             assert_eq!(error.outcome(), Outcome::Unknown, "{fault}");
             assert_eq!(error.is_timeout(), failure == "timeout", "{fault}");
             assert_eq!(text(&client, "k").await.is_some(), at_once, "{fault}");
@@ -41,7 +41,11 @@ async fn committed_decides_an_unknown_write() {
 async fn unavailable_shard_changes_nothing() {
     let (server, client) = start().await;
     server.inject("503");
-    let error = client.put("k", "v").await.expect_err("a fault");
+    let error = client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("a fault");
     assert_eq!(
         (error.code(), error.outcome()),
         (Some("shard_unavailable"), Outcome::NotCommitted)
@@ -54,7 +58,11 @@ async fn delayed_write_outlives_its_client() {
     let (server, client) = start().await;
     let began = Instant::now();
     server.inject("delay=30s");
-    let error = client.put("k", "v").await.expect_err("a fault");
+    let error = client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("a fault");
     assert!(error.is_timeout());
     assert_eq!(text(&client, "k").await, None);
     tokio::time::sleep_until(began + Duration::from_secs(31)).await;
@@ -157,7 +165,11 @@ async fn late_copy_of_commit_runs_once() -> Result<(), Error> {
 async fn faults_take_their_documented_time() {
     let (server, client) = start().await;
     server.inject("unknown,committed=later");
-    client.put("k", "v").await.expect_err("a fault");
+    client
+        .put("k", "v")
+        .without_id()
+        .await
+        .expect_err("a fault");
     for (pause_ms, has_happened) in [(249, false), (2, true)] {
         sleep(Duration::from_millis(pause_ms)).await;
         assert_eq!(text(&client, "k").await.is_some(), has_happened);
@@ -168,7 +180,7 @@ async fn faults_take_their_documented_time() {
     for (fault, expected_ms) in [("timeout", 60_000), ("delay=300ms,cut", 300)] {
         server.inject(fault);
         let began = Instant::now();
-        patient.put("k", "v").await.expect_err(fault);
+        patient.put("k", "v").without_id().await.expect_err(fault);
         assert_eq!(began.elapsed(), Duration::from_millis(expected_ms));
     }
 }
@@ -178,13 +190,14 @@ async fn every_kind_of_write_can_have_an_unknown_outcome() {
     let (server, client) = start().await;
     server.set_faults("unknown=100%");
     for error in [
-        client.delete("k").await.expect_err("a fault"),
+        client.delete("k").without_id().await.expect_err("a fault"),
         client.add("k", 1).without_id().await.expect_err("a fault"),
         client
             .set_ttl("k", Duration::from_secs(1))
+            .without_id()
             .await
             .expect_err("a fault"),
-        client.persist("k").await.expect_err("a fault"),
+        client.persist("k").without_id().await.expect_err("a fault"),
         client.list("k").delete_page().await.expect_err("a fault"),
     ] {
         assert_eq!(error.code(), Some("outcome_unknown"));

@@ -100,7 +100,7 @@ async fn reset_drops_late_writes() -> Result<(), Error> {
         let server = TestServer::start_without_port().await;
         let client = server.client();
         server.inject(fault);
-        client.put("k", "v").await.expect_err(fault);
+        client.put("k", "v").without_id().await.expect_err(fault);
         client.reset_test_server().await?;
         sleep(Duration::from_mins(1)).await;
         assert_eq!(text(&client, "k").await, None, "{fault}");

@@ -279,7 +279,7 @@ impl Follower {
 
     /// Whether the database has no keys, apart from the two bookkeeping keys of restores and mirrors.
     async fn is_empty(&self) -> Result<bool, Error> {
-        let first = self.client.list("").limit(3).await?.keys;
+        let first = self.client.list("").consistent(false).limit(3).await?.keys;
         Ok(first.iter().all(|listed| is_bookkeeping(&listed.key)))
     }
 

@@ -168,7 +168,10 @@ impl Mirror {
     fn pairs(&self, keys_of_source: &List) -> Pairs<KeyInfo> {
         Pairs::new(
             keys_of_source.clone().stream_with_ttl(),
-            self.target.list(&self.prefix).stream_with_ttl(),
+            self.target
+                .list(&self.prefix)
+                .consistent(false)
+                .stream_with_ttl(),
             |listed| &listed.key,
         )
     }

@@ -70,7 +70,10 @@ impl Sweep {
     ) -> Result<Option<Self>, Error> {
         let mut state = target.state.clone().unwrap_or_default();
         let page_of = |client: &Client| {
-            let list = client.list(&state.prefix).limit(LIST_LIMIT_MAX);
+            let list = client
+                .list(&state.prefix)
+                .consistent(false)
+                .limit(LIST_LIMIT_MAX);
             self.after.iter().fold(list, trandb_client::List::after)
         };
         let page = page_of(target.client).page().await.map_err(Error::Target)?;

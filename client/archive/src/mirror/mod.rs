@@ -152,7 +152,7 @@ impl Mirror {
         let mut facts = self.gather_facts(&source, &target).await?;
         facts.start_over.get_or_insert_default();
         check_may_read(&self.source, &self.prefix).await?;
-        let keys = self.source.list(&self.prefix);
+        let keys = self.source.list(&self.prefix).consistent(false);
         let survey = self.survey(&keys, &source, &target).await?;
         Ok((survey, check_confirmed(&facts, &survey).err()))
     }
@@ -259,7 +259,11 @@ impl Mirror {
     async fn gather_facts(&self, source: &Database, target: &Target<'_>) -> Result<Facts, Error> {
         let listed = async {
             check_may_read(&self.target, &self.prefix).await?;
-            self.target.list(&self.prefix).limit(1).await
+            self.target
+                .list(&self.prefix)
+                .consistent(false)
+                .limit(1)
+                .await
         };
         let first = listed.await.map_err(Error::Target)?.keys.into_iter().next();
         let postpones = |it: MirrorState| !it.has_true_ttls && it.overlaps(&self.prefix);

@@ -165,7 +165,11 @@ async fn release_page(target: &mut Target<'_>, state: &mut MirrorState) -> Resul
     // Without a claim a client may replace a listed value. So each key gets a check, which takes half of the room.
     let is_checked = target.claim.is_none();
     let limit = LIST_LIMIT_MAX / if is_checked { 2 } else { 1 };
-    let list = target.client.list(&state.prefix).limit(limit);
+    let list = target
+        .client
+        .list(&state.prefix)
+        .consistent(false)
+        .limit(limit);
     let after = state.promoted_through.iter().filter(|it| !it.is_empty());
     let page = after.fold(list, trandb_client::List::after).page().await;
     let (page, mut operations) = (page.map_err(Error::Target)?, TransactionOps::default());

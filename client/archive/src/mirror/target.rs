@@ -59,7 +59,7 @@ impl MirrorState {
         let target = Target::open(client, None).await?;
         target.check_moment()?;
         // A shard that is down may have lost its keys. A listing needs all shards.
-        let listed = client.list(&target.prefix).limit(1).await;
+        let listed = client.list(&target.prefix).consistent(false).limit(1).await;
         listed.map_err(Error::Target)?;
         Ok(target.state.unwrap_or_default())
     }

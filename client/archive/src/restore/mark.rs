@@ -234,7 +234,7 @@ pub async fn claims_of(target: &Client) -> Result<Option<Vec<Claim>>, Error> {
 
 /// The first key of `target` that is not the record.
 async fn first_key(target: &Client) -> Result<Option<Key>, Error> {
-    let page = patiently(|| target.list("").limit(2)).await?;
+    let page = patiently(|| target.list("").consistent(false).limit(2)).await?;
     let mut keys = page.keys.into_iter().map(|listed| listed.key);
     Ok(keys.find(|key| key.as_str() != RESTORE_KEY))
 }

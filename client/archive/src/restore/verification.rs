@@ -90,7 +90,10 @@ impl Expected {
 
 /// Counts the keys that the token may read, without those of the tools.
 pub(super) async fn count_keys(target: &Client) -> Result<u64, Error> {
-    let (mut count, mut rest) = (0, Some(target.list("").limit(LIST_LIMIT_MAX)));
+    let (mut count, mut rest) = (
+        0,
+        Some(target.list("").consistent(false).limit(LIST_LIMIT_MAX)),
+    );
     while let Some(page) = next_page(&mut rest).await? {
         let keys = page.keys.iter().filter(|it| !is_bookkeeping(&it.key));
         count += keys.count() as u64;

@@ -16,7 +16,7 @@ use trandb_common::limits::{LIST_LIMIT_MAX, VALUE_BYTES_MAX};
 use super::{
     folders::{self, DELIMITERS},
     ranges,
-    read_options::{Ages, Moment},
+    read_options::{Ages, Consistency, Moment},
 };
 use crate::{
     context::Context,
@@ -33,11 +33,10 @@ use crate::{
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("keys").required(true))]
 pub(crate) struct Get {
-    #[arg(group = "keys")]
+    #[arg(group = "keys", conflicts_with = "consistent")]
     key: Option<Key>,
 
-    /// Print all keys with this prefix and their values, in the format of get-many. The keys are read in pages of up to
-    /// 1,000, and two pages may show different moments
+    /// Print all keys with this prefix and their values, in the format of get-many
     #[arg(long, group = "keys", conflicts_with_all = ["raw", "output"])]
     prefix: Option<String>,
 
@@ -52,6 +51,9 @@ pub(crate) struct Get {
 
     #[command(flatten)]
     moment: Moment,
+
+    #[command(flatten)]
+    consistency: Consistency,
 }
 
 #[derive(Debug, Args)]
@@ -116,7 +118,7 @@ pub(crate) struct Delete {
     #[arg(group = "keys")]
     key: Option<Key>,
 
-    /// Delete all keys with this prefix, 1,000 at a time, and print their number
+    /// Delete all keys with this prefix, and print their number. More than 10,000 keys take several steps
     #[arg(long, group = "keys", conflicts_with = "if_version", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
 
@@ -172,7 +174,8 @@ pub(crate) struct List {
 pub(crate) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     let Some(key) = &get.key else {
         let prefix = get.prefix.as_deref().unwrap_or_default();
-        return ranges::get(context, get.moment.list(context, prefix)).await;
+        let list = get.moment.list(context, prefix, get.consistency);
+        return ranges::get(context, list.hold()).await;
     };
     let mut ages = Ages::default();
     let found = match get.moment.stale(context) {
@@ -219,8 +222,8 @@ pub(crate) async fn put(context: &Context, put: Put) -> Result<(), Failure> {
     let value = value_of(put.value, put.file.as_deref())
         .map_err(|failure| failure.with_outcome(Outcome::NotCommitted))?;
     let mut write = context.client.put(&put.key, value);
-    if !put.id.no_id {
-        write = write.idempotent();
+    if put.id.no_id {
+        write = write.without_id();
     }
     if let Some(ttl) = put.ttl {
         write = write.ttl(ttl.into());
@@ -290,8 +293,8 @@ pub(crate) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
             .ok_or_else(|| Failure::key_not_found(key));
     }
     let mut write = context.client.delete(key);
-    if !delete.id.no_id {
-        write = write.idempotent();
+    if delete.id.no_id {
+        write = write.without_id();
     }
     match delete.if_version {
         Some(version) => write.if_version(version).await?,
@@ -304,6 +307,11 @@ pub(crate) async fn list(context: &Context, list: &List) -> Result<(), Failure> 
     let limit = list.limit.and_then(|limit| usize::try_from(limit).ok());
     let mut left = limit.unwrap_or(usize::MAX);
     let pages = list.range.select(context).limit(left.min(LIST_LIMIT_MAX));
+    let pages = if left > LIST_LIMIT_MAX {
+        pages.hold()
+    } else {
+        pages
+    };
     let mut pages = if list.reverse { pages.reverse() } else { pages };
 
     let mut output = Output::stdout();

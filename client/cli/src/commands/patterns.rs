@@ -40,7 +40,11 @@ impl<'a> Pattern<'a> {
     }
 
     pub(super) async fn search(&self, client: &Client) -> Result<Search, Error> {
-        let mut keys = client.list(self.prefix()).stream().take(SEARCHED_KEYS_MAX);
+        let mut keys = client
+            .list(self.prefix())
+            .consistent(false)
+            .stream()
+            .take(SEARCHED_KEYS_MAX);
         let mut searched = 0;
         while let Some(listed) = keys.try_next().await? {
             if self.matches(listed.key.as_str()) {
@@ -78,7 +82,15 @@ pub(super) async fn find_unmatched(
             unmatched.push((text.clone(), search));
         }
     }
-    if !unmatched.is_empty() && client.list("").limit(1).await?.keys.is_empty() {
+    if !unmatched.is_empty()
+        && client
+            .list("")
+            .consistent(false)
+            .limit(1)
+            .await?
+            .keys
+            .is_empty()
+    {
         unmatched.clear();
     }
     Ok(unmatched)

@@ -2,10 +2,9 @@
 
 use clap::Args;
 use serde_json::json;
-use trandb_client::{Client, Entry, Key, KeyRange, List};
-use trandb_common::limits::LIST_LIMIT_MAX;
+use trandb_client::{Entry, Key};
 
-use super::read_options::{Ages, Listing, Moment};
+use super::read_options::{Ages, Consistency, Listing, Moment};
 use crate::{
     context::Context,
     failure::{Exit, Failure},
@@ -34,24 +33,17 @@ pub(crate) struct Range {
 
     #[command(flatten)]
     moment: Moment,
+
+    #[command(flatten)]
+    consistency: Consistency,
 }
 
 impl Range {
     pub(crate) fn select(&self, context: &Context) -> Listing {
-        let list = self.moment.list(context, &self.prefix);
+        let list = self.moment.list(context, &self.prefix, self.consistency);
         let list = self.start.iter().fold(list, Listing::start);
         self.end.iter().fold(list, Listing::end)
     }
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Count {
-    #[command(flatten)]
-    range: Range,
-
-    /// Count all keys at the same moment. The exit code is 5 if that fails because the keys keep changing
-    #[arg(long, conflicts_with_all = ["snapshot", "stale", "max_age"])]
-    consistent: bool,
 }
 
 #[derive(Debug, Args)]
@@ -64,17 +56,12 @@ pub(crate) struct GetMany {
     moment: Moment,
 }
 
-pub(crate) async fn count(context: &Context, options: Count) -> Result<(), Failure> {
+pub(crate) async fn count(context: &Context, range: Range) -> Result<(), Failure> {
     let mut ages = Ages::default();
-    let counted = match options.range.select(context) {
-        Listing::Ordinary(list) if options.consistent => list.consistent().count().await?,
+    let counted = match range.select(context) {
         Listing::Ordinary(list) => list.count().await?,
         Listing::Stale(list) => ages.record(list.count().await?),
     };
-    if counted.consistent == Some(false) {
-        let message = format!("the keys kept changing; there are about {}", counted.count);
-        return Err(Failure::new(Exit::RetryLater, message));
-    }
     print_bytes(if context.json {
         ages.json_line(&counted)?
     } else {
@@ -137,60 +124,31 @@ pub(crate) async fn delete(
     is_dry_run: bool,
     has_id: bool,
 ) -> Result<(), Failure> {
+    let list = context.client.list(prefix);
     if is_dry_run {
-        let remaining = context.client.list(prefix).count().await?.count;
+        let remaining = list.count().await?.count;
         return print(
             context,
             format!("would delete {}", format_key_count(remaining)),
             &json!({ "deleted": 0, "remaining": remaining }),
         );
     }
-    let (mut interrupt, mut deleted, mut after) = (Interrupt::listen()?, 0, None);
-    loop {
-        let page = tokio::select! {
-            () = interrupt.pressed() => Err(Failure::new(Exit::Interrupted, "interrupted")),
-            page = delete_page(&context.client, prefix, after, has_id) => page,
-        };
-        let (count, next) = page.map_err(|failure| match deleted {
-            0 => failure,
-            _ => failure.with_hint(format!(
-                "earlier steps have deleted {}: the same command deletes the rest",
-                format_key_count(deleted)
-            )),
-        })?;
-        deleted += count;
-        if next.is_none() {
-            return print(
-                context,
-                format!("deleted {}", format_key_count(deleted)),
-                &json!({ "deleted": deleted, "remaining": 0 }),
-            );
-        }
-        after = next;
-    }
-}
-
-/// Deletes the next page of a prefix. Returns the number of its keys, and its last key if more keys follow.
-async fn delete_page(
-    client: &Client,
-    prefix: &str,
-    after: Option<Key>,
-    has_id: bool,
-) -> Result<(u64, Option<Key>), Failure> {
-    let list = after.iter().fold(client.list(prefix), List::after);
-    if !has_id {
-        let page = list.delete_page().await?;
-        return Ok((page.deleted, page.next));
-    }
-    // `DELETE /keys` takes no id. A deletion of the listed keys would silently leave those that the token cannot see.
-    let page = list.limit(LIST_LIMIT_MAX).page().await?;
-    let mut range = KeyRange::prefix(prefix);
-    // The least key: the server refuses a deletion without any bound.
-    range.start = Key::new("\0").ok();
-    (range.after, range.last) = (after, page.next.clone());
-    let transaction = client.begin();
-    transaction.delete_range(range)?;
-    // The response to a repeat may lack the number.
-    let deleted = transaction.commit().await?.deleted().first().copied();
-    Ok((deleted.unwrap_or(page.keys.len() as u64), page.next))
+    let list = if has_id { list } else { list.without_id() };
+    let (mut interrupt, mut deleted) = (Interrupt::listen()?, 0);
+    let result = tokio::select! {
+        () = interrupt.pressed() => Err(Failure::new(Exit::Interrupted, "interrupted")),
+        result = list.delete_all_counting(&mut deleted) => result.map_err(Failure::from),
+    };
+    result.map_err(|failure| match deleted {
+        0 => failure,
+        _ => failure.with_hint(format!(
+            "earlier steps have deleted {}: the same command deletes the rest",
+            format_key_count(deleted)
+        )),
+    })?;
+    print(
+        context,
+        format!("deleted {}", format_key_count(deleted)),
+        &json!({ "deleted": deleted, "remaining": 0 }),
+    )
 }

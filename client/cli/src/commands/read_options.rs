@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use serde::Serialize;
 use trandb_client::{
     Error, Key, KeyPage, List, RangePage, Snapshot, SnapshotId, Stale, StaleList, StaleReader,
@@ -37,6 +37,22 @@ pub(crate) struct Moment {
     max_age: Option<Duration>,
 }
 
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct Consistency {
+    /// Read all keys at one moment. With `false`, the result may mix moments, and the read opens no snapshot
+    #[arg(
+        long,
+        value_name = "BOOL",
+        action = ArgAction::Set,
+        num_args = 0..=1,
+        require_equals = true,
+        default_value = "true",
+        default_missing_value = "true",
+        conflicts_with_all = ["snapshot", "stale", "max_age"]
+    )]
+    consistent: bool,
+}
+
 impl Moment {
     pub(crate) fn snapshot(self, context: &Context) -> Option<Snapshot> {
         Some(context.client.snapshot_by_id(self.snapshot?))
@@ -49,11 +65,16 @@ impl Moment {
         }
     }
 
-    pub(crate) fn list(self, context: &Context, prefix: &str) -> Listing {
+    pub(crate) fn list(self, context: &Context, prefix: &str, consistency: Consistency) -> Listing {
         match (self.stale(context), self.snapshot(context)) {
             (Some(reader), _) => Listing::Stale(reader.list(prefix)),
             (None, Some(snapshot)) => Listing::Ordinary(snapshot.list(prefix)),
-            (None, None) => Listing::Ordinary(context.client.list(prefix)),
+            (None, None) => Listing::Ordinary(
+                context
+                    .client
+                    .list(prefix)
+                    .consistent(consistency.consistent),
+            ),
         }
     }
 }
@@ -97,6 +118,14 @@ impl Listing {
         match self {
             Self::Ordinary(list) => Self::Ordinary(list.reverse()),
             Self::Stale(list) => Self::Stale(list.reverse()),
+        }
+    }
+
+    /// Makes all pages show one moment, unless they are stale.
+    pub(crate) fn hold(self) -> Self {
+        match self {
+            Self::Ordinary(list) => Self::Ordinary(list.hold()),
+            Self::Stale(_) => self,
         }
     }
 

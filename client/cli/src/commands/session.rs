@@ -50,8 +50,11 @@ pub(crate) async fn run(context: &Context, command: SessionCommand) -> Result<()
     match command {
         SessionCommand::Open { ttl, partition } => {
             let id = match partition {
-                Some(partition) => client.open_session_in(&partition, ttl.into()).await?.id(),
-                None => client.open_session(ttl.into()).await?.id(),
+                Some(partition) => client
+                    .open_session_in(&partition, ttl.into())
+                    .await?
+                    .detach(),
+                None => client.open_session(ttl.into()).await?.detach(),
             };
             print(context, id, &alive(id))
         }

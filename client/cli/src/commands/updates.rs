@@ -87,10 +87,9 @@ impl Target {
     /// Sends the update, and prints its result with `show`.
     async fn send<T: Send + 'static>(
         &self,
-        update: KeyUpdate<T>,
+        mut update: KeyUpdate<T>,
         show: impl FnOnce(T) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut update = update.idempotent();
         if let Some(ttl) = self.ttl {
             update = update.ttl(ttl.into());
         }

@@ -3,7 +3,8 @@
 use clap::Args;
 use futures_util::StreamExt as _;
 use serde::Serialize;
-use trandb_client::{Change, ChangeOp, Watch, WatchEvent, WatchEventKind};
+use trandb_client::{Change, ChangeOp, Value, Watch, WatchEvent, WatchEventKind};
+use trandb_common::wire::watch as wire;
 
 use crate::{
     context::Context,
@@ -48,10 +49,19 @@ struct Shown<'a> {
     /// Only with `--initial`.
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
-    changes: &'a [Change],
+    changes: &'a [ShownChange],
     /// The present keys have no id.
     #[serde(skip_serializing_if = "str::is_empty")]
     id: &'a str,
+}
+
+#[derive(Serialize)]
+struct ShownChange {
+    #[serde(flatten)]
+    change: wire::Change,
+    /// Whether the value was too large for the event, and could not be read afterwards.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    value_omitted: bool,
 }
 
 pub(crate) async fn watch(context: &Context, options: Options) -> Result<(), Failure> {
@@ -88,7 +98,7 @@ pub(crate) async fn watch(context: &Context, options: Options) -> Result<(), Fai
             Some(Ok(event)) => {
                 // The first reset has nothing to discard.
                 if has_begun || event.kind != WatchEventKind::Reset {
-                    show(context, &event, options.initial)?;
+                    show(context, &event, options.initial).await?;
                 }
                 has_begun = true;
                 is_synced |= event.kind == WatchEventKind::Synced;
@@ -110,15 +120,12 @@ pub(crate) async fn watch(context: &Context, options: Options) -> Result<(), Fai
     Ok(())
 }
 
-fn show(context: &Context, event: &WatchEvent, is_initial: bool) -> Result<(), Failure> {
-    let lines = || {
-        event
-            .changes
-            .iter()
-            .map(line)
-            .collect::<Vec<_>>()
-            .join("\n")
-    };
+async fn show(context: &Context, event: &WatchEvent, is_initial: bool) -> Result<(), Failure> {
+    let mut changes = Vec::new();
+    for change in &event.changes {
+        changes.push(with_value(context, change).await);
+    }
+    let lines = || changes.iter().map(line).collect::<Vec<_>>().join("\n");
     let (kind, text) = match event.kind {
         WatchEventKind::Reset => ("reset", "reset".to_owned()),
         WatchEventKind::Synced => ("synced", "synced".to_owned()),
@@ -127,20 +134,45 @@ fn show(context: &Context, event: &WatchEvent, is_initial: bool) -> Result<(), F
     };
     let shown = Shown {
         kind: is_initial.then_some(kind),
-        changes: &event.changes,
+        changes: &changes,
         id: &event.cursor,
     };
     print(context, text, &shown)
 }
 
-fn line(change: &Change) -> String {
+/// Reads a value that was too large for its event. If the key has changed again, a later event follows.
+async fn with_value(context: &Context, change: &Change) -> ShownChange {
+    let value = match change.value() {
+        Ok(value) => value,
+        Err(_) => (context.client.get(&change.key).await)
+            .map_err(|error| Failure::from(error).report(context.json))
+            .unwrap_or_default()
+            .filter(|entry| Some(entry.version) == change.version)
+            .map(|entry| entry.value),
+    };
+    let (key, value) = (
+        change.key.clone(),
+        value.and_then(|it| Value::try_from(it).ok()),
+    );
+    ShownChange {
+        value_omitted: change.op == ChangeOp::Put && value.is_none(),
+        change: match change.version {
+            Some(version) => {
+                wire::Change::put(key, version, change.size.unwrap_or_default(), value)
+            }
+            None if change.op == ChangeOp::Expire => wire::Change::expire(key),
+            None => wire::Change::delete(key),
+        },
+    }
+}
+
+fn line(ShownChange { change, .. }: &ShownChange) -> String {
     let key = escape::line(change.key.as_bytes());
     match (change.op, change.value()) {
         (ChangeOp::Put, Some(value)) => format!("put\t{key}\t{}", escape::line(&value)),
-        (ChangeOp::Put, None) => format!(
-            "put\t{key}\t\t{} bytes, not shown",
-            change.size.unwrap_or_default()
-        ),
+        (ChangeOp::Put, None) => {
+            format!("omitted\t{key}\t{} bytes", change.size.unwrap_or_default())
+        }
         (ChangeOp::Delete, _) => format!("delete\t{key}"),
         (ChangeOp::Expire, _) => format!("expire\t{key}"),
     }

@@ -57,7 +57,7 @@ pub(crate) enum Exit {
     Anomaly,
     /// `verify` has no verdict.
     Undecided,
-    /// `lock` or `elect` may have lost its key.
+    /// `lock` or `elect` may have lost its key, or a write under them has found the key lost.
     LockLost,
     /// The command of `lock` or `elect` does not exist.
     CommandNotFound,
@@ -388,11 +388,13 @@ impl From<trandb_client::Error> for Failure {
     fn from(error: trandb_client::Error) -> Self {
         let exit = if error.is_conflict() {
             Exit::Conflict
+        } else if error.is_lock_lost() {
+            Exit::LockLost
         } else if error.outcome() == trandb_client::Outcome::Unknown {
             Exit::OutcomeUnknown
         } else if error.code() == Some(ErrorCode::KeyNotFound.as_str()) {
             Exit::KeyNotFound
-        } else if error.is_retryable() {
+        } else if error.is_retryable() || error.is_moment_lost() {
             Exit::RetryLater
         } else {
             Exit::Refused
@@ -478,6 +480,9 @@ fn access_hint(problem: &Problem) -> Option<String> {
 fn hint(error: &trandb_client::Error) -> Option<String> {
     if error.is_connect() {
         return Some(connect_hint(error));
+    }
+    if error.is_moment_lost() {
+        return Some("discard the output, and repeat the command. `list` and `get` also take --consistent=false".to_owned());
     }
     if let Some(hint) = error.reason().and_then(reason_hint) {
         return Some(hint.to_owned());

@@ -60,6 +60,11 @@ pub(crate) struct Global {
     #[arg(long, global = true)]
     pub(crate) json: bool,
 
+    /// Under `trandb lock` or `trandb elect`, write even if the lock is lost. On those two commands: do not guard the
+    /// program's writes by this lock
+    #[arg(long, global = true, hide_short_help = true)]
+    pub(crate) unguarded: bool,
+
     #[command(flatten)]
     pub(crate) credentials: CredentialFlags,
 }

@@ -5,4 +5,5 @@ pub(super) mod credentials;
 pub(super) mod files;
 pub(super) mod global;
 pub(super) mod ineffective;
+pub(super) mod inherited_locks;
 pub(super) mod times;

@@ -1,20 +1,15 @@
-//! Exports from a server without snapshots: concurrent changes, and the import of an export.
-
-use std::{
-    io::{BufRead, BufReader},
-    time::Duration,
-};
+//! Exports: their failures, and the import of an export.
 
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use trandb_common::{ErrorCode, Problem};
+use trandb_common::ErrorCode;
 use wiremock::ResponseTemplate;
 
 use crate::{
     fake::{Fake, refusal},
-    run::{Ran, command_at, json_of, trandb_at, trandb_fed},
+    run::{json_of, trandb_at, trandb_fed},
 };
 
 #[test]
@@ -61,69 +56,12 @@ fn an_export_imported_elsewhere_is_the_same_store() {
 }
 
 #[test]
-fn slow_values_keep_key_order() {
-    let names: Vec<String> = (0..300).map(|i| format!("k/{i:03}")).collect();
-    let fake = Fake::with(names.iter().map(|name| (name.as_str(), name.as_bytes())));
-    fake.delay("k/000", Duration::from_millis(200));
-    fake.delay("k/100", Duration::from_millis(100));
-    let ran = trandb_at(&fake.url(), &["export", "k/"]);
-    assert!(
-        ran.stderr.starts_with("exported 300 keys: 1.46 KiB in "),
-        "{}",
-        ran.stderr
-    );
-    let expected: Vec<String> = names
-        .iter()
-        .map(|name| format!("{{\"key\":\"{name}\",\"text\":\"{name}\"}}"))
-        .collect();
-    assert_eq!(ran.ok().lines().collect::<Vec<_>>(), expected);
-}
-
-#[test]
-fn deleted_keys_are_skipped_and_counted() {
-    let fake = Fake::with([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")]);
-    fake.fail(
-        "GET",
-        "b",
-        &Problem::new(ErrorCode::KeyNotFound, "deleted meanwhile"),
-    );
-    let ran = trandb_at(&fake.url(), &["export"]);
-    let summary = "exported 2 keys, 1 deleted meanwhile: 2 B in ";
-    assert!(ran.stderr.starts_with(summary), "{}", ran.stderr);
-    assert_eq!(
-        ran.ok(),
-        "{\"key\":\"a\",\"text\":\"1\"}\n{\"key\":\"c\",\"text\":\"3\"}\n"
-    );
-
-    let ran = trandb_at(&fake.url(), &["export", "--json"]);
-    let summary: serde_json::Value = serde_json::from_str(&ran.stderr).expect("JSON");
-    assert_eq!(
-        (&summary["exported"], &summary["vanished"]),
-        (&2.into(), &1.into())
-    );
-}
-
-#[test]
-fn server_without_snapshots_is_named_in_the_summary() {
-    let fake = Fake::with([("a", &b"1"[..])]);
-    let stderr = trandb_at(&fake.url(), &["export"]).stderr;
-    let note = "note: the export is not of one moment: the server's release has no snapshots\n";
-    assert!(stderr.ends_with(note), "{stderr}");
-    let stderr = trandb_at(&fake.url(), &["export", "--json"]).stderr;
-    assert_eq!(json_of(&stderr)["consistent"], false);
-}
-
-#[test]
-fn only_a_lack_of_snapshots_gives_up_the_one_moment() {
-    for (reason, code) in [("protocol_too_old", 0), ("too_many_snapshots", 5)] {
+fn export_without_a_snapshot_fails() {
+    for reason in ["protocol_too_old", "too_many_snapshots"] {
         let fake = Fake::with([("a", &b"1"[..])]);
         fake.answer_path("/snapshots", refusal(ErrorCode::NotReady, reason));
         let ran = trandb_at(&fake.url(), &["export", "--retries=0"]);
-        assert_eq!(
-            (ran.code, ran.stdout.is_empty()),
-            (Some(code), code != 0),
-            "{ran:?}"
-        );
+        assert!(ran.code == Some(5) && ran.stdout.is_empty(), "{ran:?}");
     }
 }
 
@@ -141,10 +79,9 @@ fn snapshot_lasts_an_hour_for_a_file_and_a_day_for_a_pipe() {
 #[test]
 fn lost_snapshot_keeps_the_old_file_and_is_closed() {
     let (fake, id) = (Fake::start(), "0".repeat(32));
-    let opened = serde_json::json!({ "snapshot": id, "watch": "w", "ttl": 60 });
     fake.answer_path(
-        "/snapshots",
-        ResponseTemplate::new(200).set_body_json(opened),
+        "DELETE /snapshots/00000000000000000000000000000000",
+        ResponseTemplate::new(404),
     );
     fake.answer_path(
         "/values",
@@ -162,7 +99,7 @@ fn lost_snapshot_keeps_the_old_file_and_is_closed() {
     assert_eq!(error["reason"], "snapshot_lost");
     // This server refuses to close the snapshot.
     for part in [
-        "--no-snapshot",
+        "fewer writes",
         "is left as it was",
         &format!("trandb snapshot close {id}"),
     ] {
@@ -175,56 +112,6 @@ fn lost_snapshot_keeps_the_old_file_and_is_closed() {
     assert_eq!(
         fake.requests().last(),
         Some(&format!("DELETE /snapshots/{id} "))
-    );
-}
-
-#[test]
-fn failure_reports_progress() {
-    let fake = Fake::with([("a", &b"1"[..]), ("b", b"2"), ("c", b"3")]);
-    fake.fail(
-        "GET",
-        "b",
-        &Problem::new(ErrorCode::InvalidHeader, "as told"),
-    );
-    let ran = trandb_at(&fake.url(), &["export"]);
-    assert_eq!(ran.stdout, b"{\"key\":\"a\",\"text\":\"1\"}\n");
-    let stderr = ran.fails_with(4);
-    assert!(
-        stderr.contains("hint: 1 key exported, up to \"a\""),
-        "{stderr}"
-    );
-    assert!(
-        !stderr.contains("exported 1"),
-        "no summary of a success: {stderr}"
-    );
-}
-
-#[test]
-fn interrupt_leaves_whole_lines() {
-    let fake = Fake::with([("a", &b"1"[..]), ("b", b"2")]);
-    fake.delay("b", Duration::from_mins(1));
-    let mut command = command_at(&fake.url(), &["export", "--timeout", "60s"]);
-    let child = command.spawn().expect("it runs");
-    while !fake
-        .requests()
-        .iter()
-        .any(|request| request.contains("/keys/b"))
-    {
-        std::thread::yield_now();
-    }
-    // The first key's response may or may not have arrived: both results are legal, half a line is
-    // not.
-    interrupt(&child);
-    let ran = Ran::from(child.wait_with_output().expect("it ends"));
-    let lines: Vec<_> = BufReader::new(&ran.stdout[..]).lines().collect();
-    assert!(
-        ran.stdout.is_empty() || ran.stdout.ends_with(b"\n"),
-        "{lines:?}"
-    );
-    let stderr = ran.fails_with(130);
-    assert!(
-        stderr.starts_with("error: interrupted\n  hint: "),
-        "{stderr}"
     );
 }
 

@@ -214,7 +214,13 @@ impl State {
             "/keys" => self.list(request),
             "/count" => ResponseTemplate::new(200)
                 .set_body_json(serde_json::json!({ "count": self.entries.len() })),
-            "/values" => self.all_values(),
+            "/values" => self.all_values(request),
+            "/snapshots" if method == "POST" => ResponseTemplate::new(200).set_body_json(
+                serde_json::json!({ "snapshot": "0".repeat(32), "watch": "w", "ttl": 60 }),
+            ),
+            _ if path.starts_with("/snapshots/") && method == "DELETE" => {
+                ResponseTemplate::new(204)
+            }
             "/transactions" => match self.instead_of_transactions.clone() {
                 Some(answer) => answer,
                 None => self.transact(&request.body),
@@ -371,8 +377,10 @@ impl State {
         answer_with(&problem)
     }
 
-    /// One page with all keys.
-    fn all_values(&self) -> ResponseTemplate {
+    /// One page with all keys of the prefix.
+    fn all_values(&self, request: &Request) -> ResponseTemplate {
+        let query: HashMap<_, _> = request.url.query_pairs().into_owned().collect();
+        let prefix = query.get("prefix").map_or("", String::as_str);
         let entry = |(key, (version, value)): (&String, &(Version, Vec<u8>))| {
             let (key, value) = (
                 Key::new(key).expect("legal"),
@@ -380,7 +388,12 @@ impl State {
             );
             wire::ranges::RangeEntry::new(key, *version, value, None)
         };
-        let values: Vec<_> = self.entries.iter().map(entry).collect();
+        let values: Vec<_> = self
+            .entries
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix))
+            .map(entry)
+            .collect();
         let range = serde_json::json!({ "prefix": "", "version": null });
         ResponseTemplate::new(200)
             .set_body_json(serde_json::json!({ "values": values, "next": null, "range": range }))

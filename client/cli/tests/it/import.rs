@@ -54,9 +54,9 @@ fn last_duplicate_key_wins() {
     let text: String = (0..200).map(|i| line("same", &i.to_string())).collect();
     trandb_fed(&fake.url(), &["import"], text.as_bytes()).ok();
     assert_eq!(fake.value("same").as_deref(), Some(&b"199"[..]));
-    // Each write is followed by its acknowledgement, unless its response was slow.
+    // The acknowledgements go in batches.
     assert_eq!(fake.writes(), 200);
-    assert!((300..=400).contains(&fake.requests().len()));
+    assert!((200..=230).contains(&fake.requests().len()));
 }
 
 #[test]

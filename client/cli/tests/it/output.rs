@@ -10,7 +10,7 @@ use std::{
 use trandb_common::{ErrorCode, Problem};
 
 use crate::{
-    fake::Fake,
+    fake::{Fake, answer_with},
     run::{Ran, command_at, trandb_at},
 };
 
@@ -38,12 +38,12 @@ fn file_is_replaced_only_when_complete() {
     fs::write(&path, "before").expect("written");
 
     trandb_at(&fake.url(), &["get", "absent", "--output", out]).fails_with(1);
-    fake.fail(
-        "GET",
-        "b",
-        &Problem::new(ErrorCode::InvalidHeader, "as told"),
+    let failing = Fake::start();
+    failing.answer_path(
+        "/values",
+        answer_with(&Problem::new(ErrorCode::InvalidHeader, "as told")),
     );
-    let stderr = trandb_at(&fake.url(), &["export", "--output", out]).fails_with(4);
+    let stderr = trandb_at(&failing.url(), &["export", "--output", out]).fails_with(4);
     assert!(
         stderr.contains(&format!("{out} is left as it was")),
         "{stderr}"

@@ -84,7 +84,7 @@ fn illegal_arguments_send_nothing() {
         ),
         (&["get", "a", "--raw", "--json"], "cannot be used"),
         (&["list", "--limit", "0"], "0 is not in 1.."),
-        (&["export", "--concurrency", "0"], "not in"),
+        (&["import", "--concurrency", "0"], "not in"),
         (&["import", "--concurrency", "65"], "not in"),
         (&["import", "--from-line", "0"], "not in"),
         (&["status", "--timeout", "10"], "looks like 500ms"),

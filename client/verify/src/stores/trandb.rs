@@ -38,7 +38,7 @@ impl Trandb {
             self.put(check, &write.key, value)?.await?;
             return Ok(());
         }
-        let delete = self.0.delete(write.key.as_str());
+        let delete = self.0.delete(write.key.as_str()).without_id();
         match check.map(parse_version).transpose()?.flatten() {
             None => delete.await?,
             Some(version) => delete.if_version(version).await?,
@@ -47,7 +47,7 @@ impl Trandb {
     }
 
     fn put(&self, check: Option<&Check>, key: &str, value: &str) -> Result<Put, Error> {
-        let put = self.0.put(key, value.to_owned());
+        let put = self.0.put(key, value.to_owned()).without_id();
         Ok(match check.map(parse_version).transpose()? {
             None => put,
             Some(None) => put.if_absent(),
@@ -115,7 +115,7 @@ impl Store for Trandb {
     }
 
     async fn delete_prefix(&self, prefix: &str) -> Result<(), Error> {
-        self.0.list(prefix).delete_all().await?;
+        self.0.list(prefix).without_id().delete_all().await?;
         Ok(())
     }
 
@@ -236,7 +236,7 @@ impl Store for Trandb {
     }
 
     async fn open_session(&self, ttl: Duration) -> Result<String, Error> {
-        Ok(self.0.open_session(ttl).await?.id().to_string())
+        Ok(self.0.open_session(ttl).await?.detach().to_string())
     }
 
     async fn renew_session(&self, id: &str) -> Result<(), Error> {
@@ -251,7 +251,7 @@ impl Store for Trandb {
 
     async fn acquire(&self, session: &str, key: &str, value: &str) -> Result<u128, Error> {
         let session = session.parse().map_err(refused)?;
-        let put = self.0.put(key, value.to_owned()).if_absent();
+        let put = self.0.put(key, value.to_owned()).without_id().if_absent();
         Ok(put.session(session).await?.fencing_token())
     }
 
@@ -312,7 +312,7 @@ fn convert_change(change: &Change) -> Write {
     let is_put = change.op == ChangeOp::Put;
     Write {
         key: change.key.as_str().to_owned(),
-        value: is_put.then(|| text(&change.value().unwrap_or_default())),
+        value: is_put.then(|| text(&change.value().ok().flatten().unwrap_or_default())),
     }
 }
 

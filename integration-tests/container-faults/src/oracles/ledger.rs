@@ -75,6 +75,7 @@ impl Ledger {
             deployment
                 .client(at)
                 .list(&self.prefix)
+                .without_id()
                 .delete_all()
                 .await?;
             Ok(())

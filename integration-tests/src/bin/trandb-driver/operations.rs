@@ -81,7 +81,7 @@ impl Driver {
                 Ok(client.snapshot_by_id(snapshot).close().await.map(nothing)?)
             }
             Op::OpenSession { ttl } => {
-                Ok(json!({"session": client.open_session(ttl.0).await?.id()}))
+                Ok(json!({"session": client.open_session(ttl.0).await?.detach()}))
             }
             Op::RenewSession { session } => self.renew_session(session).await,
             Op::CloseSession { session } => {
@@ -150,7 +150,7 @@ impl Driver {
         if let Some(value) = &write.value {
             return self.put(check, &write.key, value).await.map(drop);
         }
-        let delete = self.client.delete(&write.key).idempotent();
+        let delete = self.client.delete(&write.key);
         match check.and_then(|check| check.version) {
             None => delete.await,
             Some(version) => delete.if_version(version).await,
@@ -158,7 +158,7 @@ impl Driver {
     }
 
     fn put(&self, check: Option<&Check>, key: &Key, value: &str) -> Put {
-        let put = self.client.put(key, value.to_owned()).idempotent();
+        let put = self.client.put(key, value.to_owned());
         match check.map(|check| check.version) {
             None => put,
             Some(None) => put.if_absent(),
@@ -174,7 +174,7 @@ impl Driver {
             Ok(tx.put(key, (sum + amount).to_string())?)
         };
         match how {
-            Addition::Update => Ok(nothing(self.client.add(key, amount).idempotent().await?)),
+            Addition::Update => Ok(nothing(self.client.add(key, amount).await?)),
             Addition::Transaction => self.client.transaction(read_and_put).await.map(nothing),
         }
     }
@@ -254,7 +254,8 @@ fn encode_page(page: &RangePage) -> Json {
 }
 
 fn encode_change(change: &Change) -> Json {
-    let value = (change.op == ChangeOp::Put).then(|| text(&change.value().unwrap_or_default()));
+    let value = (change.op == ChangeOp::Put)
+        .then(|| text(&change.value().ok().flatten().unwrap_or_default()));
     json!({"key": change.key, "value": value})
 }
 

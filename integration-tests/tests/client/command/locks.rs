@@ -135,6 +135,36 @@ fn version_of_the_lock_guards_a_transaction() {
     assert_eq!(unguarded.code, Some(10));
 }
 
+#[test]
+fn lost_lock_refuses_the_nested_writes_to_its_database() {
+    let (shell, other) = (Shell::with(["a"]), Shell::with(["a"]));
+    let alias = format!("--endpoint http://localhost:{}", shell.0.address().port());
+    for (option, nested, code) in [
+        ("--no-wait", "put -q k 1".to_owned(), "10"),
+        ("--no-wait", r#"lock m -- "$0" put -q k 1"#.to_owned(), "10"),
+        (
+            "--no-wait",
+            format!("put -q k 1 --no-id --database any {alias}"),
+            "10",
+        ),
+        (
+            "--no-wait",
+            format!("put -q k 1 --endpoint {}", other.0.address()),
+            "0",
+        ),
+        ("--no-wait", "put -q k 1 --unguarded".to_owned(), "0"),
+        ("--unguarded", "put -q k 1".to_owned(), "0"),
+    ] {
+        let script = format!(r#""$0" {nested} && "$0" delete l && "$0" {nested}; echo $?"#);
+        let ran = locked(&shell, &["--ttl=1m", option], &script);
+        assert_eq!(ran.stdout.trim(), code, "{nested}: {ran:?}");
+        assert!(
+            ran.stderr.contains("has finished without it"),
+            "{nested}: {ran:?}"
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn lock_of_the_library_excludes_the_command() {
     let shell = Shell::with(["a"]);

@@ -206,21 +206,59 @@ fn exported_key_of_a_session_has_the_shorter_time_to_live() {
     ));
     for (ttl, minutes) in [("--remove", 60), ("5h", 60), ("10m", 10)] {
         shell.ok(&format!("ttl a {ttl}"));
-        for export in ["export", "export --no-snapshot"] {
-            let seconds = json(&shell.ok(export))["ttl"].as_u64().expect("a time");
-            assert!(
-                ((minutes - 5) * 60..=minutes * 60).contains(&seconds),
-                "{export}, {ttl}: {seconds}"
-            );
-        }
+        let seconds = json(&shell.ok("export"))["ttl"].as_u64().expect("a time");
+        assert!(
+            ((minutes - 5) * 60..=minutes * 60).contains(&seconds),
+            "{ttl}: {seconds}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn pages_of_a_command_are_of_one_moment() {
+    let shell = accounts(ACCOUNTS);
+    for (command, snapshots) in [
+        ("list", 1),
+        ("get --prefix acct/", 1),
+        ("list --consistent=false", 0),
+    ] {
+        let (mut child, mut stdout, mut lines) = start(&shell, command);
+        shell.ok("put acct/new 1");
+        assert_eq!(open_snapshots(&shell).await, snapshots, "{command}");
+        stdout.read_to_string(&mut lines).expect("the rest");
+        assert!(child.wait().expect("it ends").success());
+        assert_eq!(lines.contains("acct/new"), snapshots == 0, "{command}");
+        shell.ok("delete acct/new");
+
+        // As after `| head`.
+        let (mut child, stdout, _) = start(&shell, command);
+        drop(stdout);
+        assert_eq!(child.wait().expect("it ends").code(), Some(141));
+        assert_eq!(open_snapshots(&shell).await, 0, "{command}");
     }
 }
 
 #[test]
-fn export_without_a_snapshot_says_so() {
-    let ran = Shell::with(["a", "b"]).feed("export --no-snapshot", "");
-    assert_eq!(sum(&ran.stdout), 2);
-    assert!(ran.stderr.contains("not of one moment"), "{ran:?}");
+fn watch_prints_a_large_value_or_says_that_it_is_omitted() {
+    let (shell, large) = (Shell::with(["a"]), "x".repeat(70_000));
+    let after = shell.ok("watch --print-id");
+    for _ in 0..2 {
+        assert_eq!(shell.feed("put k --file -", &large).code, Some(0));
+    }
+    let watch = format!("watch --after {after} -n 2");
+    assert_eq!(
+        shell.ok(&watch),
+        format!("omitted\tk\t70000 bytes\nput\tk\t{large}")
+    );
+    let lines = shell.ok(&format!("{watch} --json"));
+    let changes: Vec<_> = lines
+        .lines()
+        .map(|line| json(line)["changes"][0].take())
+        .collect();
+    assert_eq!(
+        (&changes[0]["value_omitted"], &changes[1]["text"]),
+        (&true.into(), &large.into())
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ pub async fn register<T>(
 ) -> Result<Option<T>, Error> {
     let session = client.open_session(Duration::from_secs(10)).await?;
     let put = client.put(format!("web/{}", session.id()), address);
-    put.session(session.id()).idempotent().await?;
+    put.session(session.id()).await?;
     let served = session.hold(serve).await;
     session.close().await?;
     Ok(served)

@@ -254,7 +254,11 @@ async fn cache_follows_the_keys_across_an_outage() {
         sleep(Duration::from_secs(10)).await;
         let stored = contents(&writer, "config/").await;
         let show = |put: &trandb_client::Change| {
-            format!("{}={}", put.key, put.value().expect("small").escape_ascii())
+            format!(
+                "{}={}",
+                put.key,
+                put.value().expect("small").expect("a put").escape_ascii()
+            )
         };
         assert_eq!(
             cache.borrow().values().map(show).collect::<Vec<_>>(),

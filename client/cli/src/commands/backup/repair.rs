@@ -30,7 +30,6 @@ use super::{
     summary::{Notes, Summary},
 };
 use crate::{
-    commands::export::with_session_ttls,
     context::Context,
     failure::{Exit, Failure, Refusal},
     io::{escape, output::Output, print::as_json, progress::format_key_count},
@@ -359,8 +358,8 @@ async fn keys_of_sessions(
 ) -> Result<BTreeSet<Key>, Failure> {
     let (mut keys, mut rest) = (BTreeSet::new(), None);
     if !ttls.is_empty() {
-        rest =
-            Some(patiently(|| with_session_ttls(client.list(prefix).limit(LIST_LIMIT_MAX))).await?);
+        let list = client.list(prefix).consistent(false);
+        rest = Some(list.session_ttl().limit(LIST_LIMIT_MAX));
     }
     while let Some(list) = rest {
         let page = patiently(|| list.page()).await?;

@@ -153,7 +153,11 @@ impl Accounts {
 
     /// Fails if a key has the prefix. With `replace` it deletes such keys instead.
     async fn make_room(&self, replace: bool) -> Result<(), Failure> {
-        let list = self.client.list(self.prefix.as_str()).limit(LIST_LIMIT_MAX);
+        let list = self
+            .client
+            .list(self.prefix.as_str())
+            .consistent(false)
+            .limit(LIST_LIMIT_MAX);
         let mut keys = list.stream().map_ok(|listed| listed.key);
         if replace {
             return self.delete(&keys.try_collect::<Vec<_>>().await?).await;

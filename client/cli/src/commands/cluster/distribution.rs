@@ -52,7 +52,7 @@ impl Distribution {
     ) -> Result<Self, Error> {
         let texts = partitioning.patterns();
         let patterns: Vec<_> = texts.iter().map(|text| Pattern::new(text)).collect();
-        let keys = client.list("").count().await?.count;
+        let keys = client.list("").consistent(false).count().await?.count;
         let sample = keys > LISTED_KEYS_MAX as u64;
         let no_matches = |text: &String| Matches {
             pattern: text.clone(),
@@ -72,7 +72,7 @@ impl Distribution {
             vec![""]
         };
         for prefix in &prefixes {
-            let listing = client.list(*prefix).stream();
+            let listing = client.list(*prefix).consistent(false).stream();
             let mut listing = listing.take(LISTED_KEYS_MAX / prefixes.len());
             while let Some(listed) = listing.try_next().await? {
                 let key = listed.key.as_str();

@@ -1,15 +1,17 @@
 //! The output of an export, and its progress.
 
 use std::{
-    io::Write as _,
+    fs::File,
+    io::{ErrorKind, Read as _, Write as _},
     path::{Path, PathBuf},
 };
 
-use flate2::{Compression, write::GzEncoder};
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use trandb_archive::is_bookkeeping;
 use trandb_client::{Key, Ttl};
 
 use crate::{
-    failure::Failure,
+    failure::{Failure, Refusal},
     io::{
         export_format,
         output::Output,
@@ -26,6 +28,8 @@ pub(super) struct Lines {
     progress: KeyProgress,
     /// The last key written.
     last: Option<Key>,
+    /// Whether a key was written that is not the record of a restore or a mirror.
+    has_data: bool,
     line: Vec<u8>,
 }
 
@@ -45,6 +49,7 @@ impl Lines {
             progress: KeyProgress::new(None, output.is_terminal()),
             output,
             last: None,
+            has_data: false,
             line: Vec::new(),
         })
     }
@@ -73,6 +78,7 @@ impl Lines {
         }
         self.progress.count_key(value.len() as u64);
         self.progress.advance_bar(value.len() as u64);
+        self.has_data |= !is_bookkeeping(&key);
         self.last = Some(key);
         Ok(())
     }
@@ -80,6 +86,17 @@ impl Lines {
     /// Completes the output. Returns the number of keys, and the totals.
     pub(super) fn finish(mut self) -> Result<(u64, Totals), Failure> {
         self.progress.clear();
+        if let Some(path) = self
+            .replaced
+            .filter(|path| !self.has_data && !is_blank(path))
+        {
+            let what = format!(
+                "nothing was exported: there are no keys, and {} may be their last copy",
+                path.display()
+            );
+            return Err(Failure::refused(Refusal::LastCopy, what)
+                .with_hint("name another file, or remove it"));
+        }
         if let Some(gzip) = self.gzip {
             let rest = gzip.finish().map_err(|error| Failure::internal(&error))?;
             self.output.write(&rest)?;
@@ -101,5 +118,16 @@ impl Lines {
             }
             (None, None) => failure.with_hint("no key is exported"),
         }
+    }
+}
+
+/// Returns whether the file at `path` is missing or empty, or is an empty text in gzip.
+fn is_blank(path: &Path) -> bool {
+    match File::open(path) {
+        Ok(file) => {
+            file.metadata().is_ok_and(|it| it.len() == 0)
+                || matches!(GzDecoder::new(file).read(&mut [0]), Ok(0))
+        }
+        Err(error) => error.kind() == ErrorKind::NotFound,
     }
 }

@@ -1,24 +1,22 @@
 //! Export: writes one line per key, in byte order.
 //!
-//! It reads the `pages` of a snapshot, so all lines are of one moment. If the server or the token allows no snapshot,
-//! it reads `key_by_key`, and its summary says so.
+//! It reads the `pages` of a snapshot, so all lines are of one moment. A token that may read only a part of the prefix
+//! gets the keys that are `listed` for it.
 //!
 //! Tests: `tests/it/export.rs`, and with snapshots `integration-tests/tests/client/command`.
 
-mod key_by_key;
 mod lines;
+mod listed;
 mod pages;
 
 use std::{path::PathBuf, process, time::Duration};
 
 use clap::Args;
-use indicatif::HumanCount;
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
-use trandb_client::{Client, Error, Reason, Snapshot, SnapshotId};
+use trandb_client::{Client, Reason, Snapshot, SnapshotId};
 use trandb_common::{ErrorCode, limits::SNAPSHOT_TTL_MAX};
 
-pub(crate) use self::key_by_key::with_session_ttls;
 use self::lines::Lines;
 use crate::{
     context::Context,
@@ -28,13 +26,12 @@ use crate::{
         print,
         progress::{self, Totals},
     },
-    options::concurrency::Concurrency,
 };
 
 /// The longest wait for the end of the snapshot.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The life of the snapshot of an export to a file. A snapshot cannot be renewed, and outlasts a killed export.
+/// The life of the snapshot of an export to a file. The snapshot outlasts a killed export.
 const FILE_SNAPSHOT_TTL: Duration = Duration::from_hours(1);
 
 #[derive(Debug, Args)]
@@ -49,15 +46,8 @@ pub(crate) struct Export {
     output: Option<PathBuf>,
 
     /// Read from this existing snapshot, and leave it open. By default the export opens its own snapshot
-    #[arg(long, value_name = "ID", conflicts_with = "requests")]
+    #[arg(long, value_name = "ID")]
     snapshot: Option<SnapshotId>,
-
-    /// Read key by key, with --concurrency requests at a time. This is slower, and the keys may show different moments
-    #[arg(long, conflicts_with = "snapshot")]
-    no_snapshot: bool,
-
-    #[command(flatten)]
-    concurrency: Concurrency,
 }
 
 /// The origin of the values.
@@ -65,8 +55,8 @@ enum Origin {
     /// A snapshot that the export has opened, and must close.
     Own(Snapshot),
     Given(Snapshot),
-    /// The present values, with the reason why there is no snapshot.
-    Present(&'static str),
+    /// The snapshot of a listing, for a token that may not open one of the whole prefix.
+    Listing,
 }
 
 pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Failure> {
@@ -91,7 +81,7 @@ pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Fa
         )),
         _ => None,
     };
-    let vanished = result.map_err(|failure| {
+    result.map_err(|failure| {
         left_open
             .iter()
             .fold(lines.fail(failure), Failure::with_hint)
@@ -99,13 +89,9 @@ pub(crate) async fn export(context: &Context, options: &Export) -> Result<(), Fa
     let (exported, totals) = lines.finish()?;
     let summary = Summary {
         exported,
-        vanished,
-        consistent: !matches!(origin, Origin::Present(_)),
+        consistent: true,
         totals,
-        note: match origin {
-            Origin::Present(why) => Some(format!("the export is not of one moment: {why}")),
-            _ => left_open,
-        },
+        note: left_open,
     };
     summary.say(context.json)
 }
@@ -124,50 +110,35 @@ impl Origin {
         if let Some(id) = options.snapshot {
             return Ok(Self::Given(client.snapshot_by_id(id)));
         }
-        if options.no_snapshot {
-            return Ok(Self::Present("--no-snapshot is set"));
-        }
         match client.snapshot(&options.prefix, ttl).await {
             Ok(snapshot) => Ok(Self::Own(snapshot)),
-            Err(error) => why_unavailable(&error)
-                .map(Self::Present)
-                .ok_or_else(|| error.into()),
+            Err(error) if error.code() == Some(ErrorCode::Forbidden.as_str()) => Ok(Self::Listing),
+            Err(error) => Err(error.into()),
         }
     }
 
-    /// Writes all lines. Returns the number of keys that were deleted meanwhile.
+    /// Writes all lines.
     async fn read(
         &self,
         client: &Client,
         options: &Export,
         lines: &mut Lines,
-    ) -> Result<u64, Failure> {
-        let (Self::Own(snapshot) | Self::Given(snapshot)) = self else {
-            return key_by_key::export(client, &options.prefix, options.concurrency, lines).await;
-        };
-        match pages::export(snapshot.list(&options.prefix), lines).await {
-            Ok(()) => Ok(0),
-            Err(failure) if failure.reason == Some(Reason::SnapshotLost) => Err(failure
-                .with_hint("export again when there are fewer writes, or with --no-snapshot")),
-            Err(failure) if failure.reason == Some(Reason::SnapshotEnded) => {
-                Err(failure.with_hint("`trandb export --snapshot ID` reads that snapshot"))
+    ) -> Result<(), Failure> {
+        let result = match self {
+            Self::Own(snapshot) | Self::Given(snapshot) => {
+                pages::export(snapshot.list(&options.prefix), lines).await
             }
-            Err(failure) => Err(failure),
-        }
-    }
-}
-
-/// Returns why no snapshot can be opened, if `error` says that only snapshots are affected.
-fn why_unavailable(error: &Error) -> Option<&'static str> {
-    let is = |code: ErrorCode| error.code() == Some(code.as_str());
-    if is(ErrorCode::Forbidden) {
-        Some("the token may not read the whole prefix; name a prefix that it may read")
-    } else if is(ErrorCode::RouteNotFound) {
-        Some("the server's release has no snapshots")
-    } else if error.reason() == Some(Reason::ProtocolTooOld) {
-        Some("the cluster has no snapshots until all of its nodes are upgraded")
-    } else {
-        None
+            Self::Listing => listed::export(client, &options.prefix, lines).await,
+        };
+        result.map_err(|failure| match failure.reason {
+            Some(Reason::SnapshotLost) => {
+                failure.with_hint("export again when there are fewer writes")
+            }
+            Some(Reason::SnapshotEnded) => {
+                failure.with_hint("`trandb export --snapshot ID` reads that snapshot")
+            }
+            _ => failure,
+        })
     }
 }
 
@@ -193,9 +164,7 @@ fn close_on_sigterm(snapshot: Snapshot) {
 #[derive(Serialize)]
 struct Summary {
     exported: u64,
-    /// The number of listed keys that had no value any more.
-    vanished: u64,
-    /// Whether all lines are of one moment.
+    /// Always true: all lines are of one moment.
     consistent: bool,
     #[serde(flatten)]
     totals: Totals,
@@ -210,11 +179,7 @@ impl Summary {
             return Ok(());
         }
         let exported = progress::format_key_count(self.exported);
-        let vanished = match self.vanished {
-            0 => String::new(),
-            count => format!(", {} deleted meanwhile", HumanCount(count)),
-        };
-        let line = format!("exported {exported}{vanished}: {}\n", self.totals);
+        let line = format!("exported {exported}: {}\n", self.totals);
         progress::say(line.as_bytes());
         if let Some(note) = &self.note {
             progress::say(format!("  note: {note}\n").as_bytes());

@@ -65,11 +65,6 @@ impl Writer {
             };
             let error = match result {
                 Ok(effect) => {
-                    if part.len() == 1 {
-                        // Unlike a commit, a PUT does not acknowledge earlier outcomes. If this call fails, the
-                        // outcomes expire.
-                        let _ = self.client.acknowledge_outcomes().await;
-                    }
                     for record in part {
                         record.1 = Some(effect);
                     }
@@ -117,10 +112,7 @@ impl Writer {
     }
 
     async fn put(&self, record: &Record) -> Result<Effect, Error> {
-        let mut write = self
-            .client
-            .put(&record.key, record.value.clone())
-            .idempotent();
+        let mut write = self.client.put(&record.key, record.value.clone());
         if let Some(ttl) = record.ttl {
             write = write.ttl(ttl.into());
         }

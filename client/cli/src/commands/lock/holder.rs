@@ -20,7 +20,10 @@ use crate::{
     context::Context,
     failure::{Exit, Failure},
     io::{print::print, progress},
-    options::times::{parse_ttl, time_limit},
+    options::{
+        inherited_locks::{self, InheritedLock},
+        times::{parse_ttl, time_limit},
+    },
 };
 
 /// The delay before a waiter replaces its session.
@@ -139,7 +142,7 @@ impl Holder<'_> {
             .with_hint("repeat the command: if this attempt has taken the key, the key expires after --ttl")
     }
 
-    /// Outlasts an outage and Ctrl-Z, which may both end the session. A key of the replaced session expires with it.
+    /// Outlasts an outage and Ctrl-Z, which may both end the session. A key of the replaced session ends with it.
     async fn wait_for_key(&self, session: &mut Session) -> Result<Leadership, Error> {
         let election = self.context.client.election(self.name);
         let mut acquired = election.campaign(session, self.value).await;
@@ -184,6 +187,12 @@ impl Holder<'_> {
         ];
         let database = self.context.global.database.clone();
         variables.extend(database.map(|id| ("TRANDB_DATABASE", id)));
+        if !self.context.global.unguarded {
+            variables.push((
+                inherited_locks::VARIABLE,
+                self.locks_with(leadership).await?,
+            ));
+        }
         let (grace, lost) = (self.terms.kill_after, || {
             self.lost(": the command was ended")
         });
@@ -229,6 +238,18 @@ impl Holder<'_> {
             None => {}
         }
         Err(lost())
+    }
+
+    /// Returns the locks that guard the command's writes, as the value of their variable.
+    async fn locks_with(&self, leadership: &Leadership) -> Result<String, Failure> {
+        let mut locks = inherited_locks::read()?;
+        locks.push(InheritedLock {
+            key: self.name.clone(),
+            version: leadership.version(),
+            endpoints: self.context.global.endpoint_urls(),
+            database: self.context.client.database_id().await?,
+        });
+        serde_json::to_string(&locks).map_err(|error| Failure::internal(&error))
     }
 
     /// Fails if the key was deleted since the last renewal. Succeeds if the server does not respond, and then relies on

@@ -34,9 +34,10 @@ expire, and the exit code is 10. They are also ended if `trandb` is killed.
 Signals and the terminal reach the command. A job that is stopped, as by Ctrl-Z, keeps its lock.
 The command gets the endpoints of the lock in TRANDB_ENDPOINT, but no credentials from flags.
 
-A command can outlive its lock if the machine pauses or the key is deleted. Its environment has two
-more variables, with which a resource can refuse the writes of a former holder:
-  TRANDB_LOCK_VERSION     for the line `check NAME $TRANDB_LOCK_VERSION` of `trandb txn`
+A command can outlive its lock if the machine pauses or the key is deleted. So each write of a nested
+`trandb` to the lock's database commits only while the lock is held, and else exits with code 10.
+--unguarded turns that off. Other programs can refuse a former holder by two more variables:
+  TRANDB_LOCK_VERSION     the version of the key NAME, for a check in a transaction
   TRANDB_FENCING_TOKEN    a number that is greater than that of every earlier holder
 
 Example:

@@ -61,7 +61,11 @@ impl Completion {
 
     /// Returns the first keys and folders with `prefix`.
     async fn list_folder(&self, prefix: &str) -> Result<Vec<String>, Error> {
-        let list = self.client.list(prefix).limit(LIST_LIMIT_MAX);
+        let list = self
+            .client
+            .list(prefix)
+            .consistent(false)
+            .limit(LIST_LIMIT_MAX);
         let page = match timeout(KEYS_TIMEOUT / 2, list.folder_page(&DELIMITERS)).await {
             Ok(Ok(page)) => page,
             // An older server or cluster has no folders.

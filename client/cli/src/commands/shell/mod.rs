@@ -172,6 +172,7 @@ fn run_line(context: &Context, Line { words, .. }: &Line<'_>, input: Stdio) -> R
         .arg(format!("--timeout={timeout}"))
         .arg(format!("--retries={}", global.retries))
         .args(global.json.then_some("--json"))
+        .args(global.unguarded.then_some("--unguarded"))
         .args(words)
         .stdin(input);
     result_of(process.status())
