@@ -191,6 +191,17 @@ const operations = {
     return hold(wait, (signal) => client.lock(key, { ttl, signal }));
   },
 
+  async overwrite({ key, ttl, guard, target }) {
+    const lock = await client.lock(key, { ttl, guard });
+    try {
+      await client.put(target, "first");
+      while ((await client.get(target)).text === "first");
+      await client.put(target, "former");
+    } finally {
+      await lock.release();
+    }
+  },
+
   async campaign({ key, value, ttl, wait }) {
     const session = await client.session({ ttl });
     try {

@@ -208,6 +208,16 @@ class Operations:
     async def campaign(self, key, value, ttl, wait):
         return self.held(await call(self.client.election(key).campaign(value, ttl=ttl, wait=wait)))
 
+    async def overwrite(self, key, ttl, guard, target):
+        lock = await call(self.client.lock(key, ttl=ttl, guard=guard))
+        try:
+            await call(self.client.put(target, "first"))
+            while (await call(self.client.get(target))).text == "first":
+                pass
+            await call(self.client.put(target, "former"))
+        finally:
+            await call(lock.release())
+
     def held(self, lock):
         return {"handle": self.keep(self.locks, lock), "token": str(lock.fencing_token)}
 

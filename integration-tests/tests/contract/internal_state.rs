@@ -50,8 +50,8 @@ pub(crate) async fn locked() -> ScriptRun {
         .expect("a free key");
     let begun = Instant::now();
     let run = run_requests(&server, "lock-timeout", requests()).await;
-    // Five requests wait for the lock. The listing does not.
-    assert_eq!(begun.elapsed().as_secs(), 5 * LOCK_WAIT_MAX.as_secs());
+    // Five requests wait for the lock. The listing waits three seconds for a snapshot.
+    assert_eq!(begun.elapsed().as_secs(), 5 * LOCK_WAIT_MAX.as_secs() + 3);
     run
 }
 

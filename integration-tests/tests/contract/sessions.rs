@@ -195,7 +195,7 @@ async fn locked_key_delays_only_its_own_session() {
     }
     lock(&server, "a").await;
     sleep(Duration::from_secs(3)).await;
-    let listing = json_of(&server, Request::get("/keys")).await;
+    let listing = json_of(&server, Request::get("/keys?consistent=false")).await;
     let keys: Vec<_> = listing["keys"]
         .as_array()
         .expect("keys")

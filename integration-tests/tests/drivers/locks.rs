@@ -3,6 +3,7 @@
 use std::{cell::RefCell, time::Duration};
 
 use futures_util::future::{join, join_all};
+use nix::sys::signal::Signal;
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 use trandb_integration_tests::{TEST_TIMEOUT, eventually};
@@ -214,6 +215,39 @@ async fn a_killed_holder_is_succeeded() {
     join_all(successions).await;
     finish_all(survivors).await;
     println!("killed holders: passed; each of 8 keys has gone to all 4 clients in turn");
+}
+
+#[tokio::test]
+#[ignore = "needs Python and Node.js: just clients-proof"]
+async fn a_paused_holder_overwrites_its_successor_only_without_the_guard() {
+    let server = TestServer::start();
+    let successor = Contender::start(Client::Rust, &server);
+    let read = async |key: &str| {
+        let reply = successor.call(json!({"op": "read", "keys": [key]})).await;
+        let [entry]: [Option<EntryFields>; 1] = reply.field("entries");
+        entry.map(|entry| entry.value)
+    };
+    for guard in [true, false] {
+        let holders = start_all(&server);
+        let runs = holders.iter().map(async |holder| {
+            let (key, target) = (format!("lock/{}/{guard}", holder.client), format!("{}/{guard}", holder.client));
+            let request = json!({"op": "overwrite", "key": key, "ttl": SHORT_TTL, "guard": guard, "target": target});
+            let takeover = async {
+                eventually("the holder writes", async || read(&target).await.is_some()).await;
+                holder.driver.signal(Signal::SIGSTOP);
+                successor.acquire(Way::Lock, &key).await;
+                let write = json!({"key": target, "value": "next"});
+                successor.call(json!({"op": "commit", "checks": [], "writes": [write]})).await;
+                holder.driver.signal(Signal::SIGCONT);
+            };
+            let (result, ()) = join(holder.try_call(request), takeover).await;
+            let is_refused = matches!(result, Err(Error::Conflict));
+            let expected = if guard { "next" } else { "former" };
+            assert_eq!((is_refused, read(&target).await.as_deref()), (guard, Some(expected)), "{target}: {:?}", result.err());
+        });
+        join_all(runs).await;
+        finish_all(holders).await;
+    }
 }
 
 /// Takes `key` for a short time to live, and returns the token. On a slow machine that time may end within the call.

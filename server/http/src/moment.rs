@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trandb_common::{Key, SnapshotId, Ttl, limits::SNAPSHOT_TTL_MAX};
+use trandb_common::{ErrorCode, Key, SnapshotId, Ttl, limits::SNAPSHOT_TTL_MAX};
 use trandb_database::{Database, Error, Hold, Shards, Source};
 use trandb_engine::ListQuery;
 use trandb_security::{Principal, Right};
@@ -12,8 +12,8 @@ use crate::{query, rejection::Rejection};
 /// The parameters `consistent`, `snapshot` and `hold`.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
-    /// Without the parameter a result is of one moment too, unless the read may be stale.
-    pub consistent: Option<bool>,
+    /// Without the parameter a result is of one moment too.
+    consistent: Option<bool>,
     /// The snapshot to read from.
     pub snapshot: Option<SnapshotId>,
     /// The time to live of a snapshot for the further pages.
@@ -79,9 +79,12 @@ impl Moment {
 pub fn no_moment(error: Error) -> Rejection {
     let advice = "A read with `consistent=false` needs no snapshot, but may mix several moments.";
     match error {
-        Error::LockTimeout | Error::TooManySnapshots | Error::DiskFull => {
-            Rejection::from(error).with_detail(advice)
+        Error::LockTimeout => {
+            let detail =
+                "A transaction or other snapshots have held up the keys for too long. Try again.";
+            Rejection::new(ErrorCode::LockTimeout, detail).with_detail(advice)
         }
+        Error::TooManySnapshots | Error::DiskFull => Rejection::from(error).with_detail(advice),
         _ => error.into(),
     }
 }

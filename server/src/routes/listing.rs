@@ -47,12 +47,7 @@ pub(super) async fn list<S: Shards>(call: Call<S>) -> Result<Response, Rejection
     let (database, in_flight) = (&call.inner.database, &call.inner.in_flight);
     let (mut staleness, query) = Staleness::parse(database, call.query()?)?;
     let mut request = ListRequest::parse(&query)?;
-    let ListRequest {
-        mut moment, shown, ..
-    } = request;
-    if staleness.0.is_some() {
-        moment.consistent = Some(false);
-    }
+    let ListRequest { moment, shown, .. } = request;
     default_prefix(&call.inner, moment.snapshot, &mut request.range.prefix).await?;
     let (listing, folders) = request.selection();
     let ranges = readable_ranges(&call.principal, &listing)?;
@@ -91,13 +86,10 @@ pub(super) async fn count<S: Shards>(call: Call<S>) -> Result<Response, Rejectio
     let (mut staleness, query) = Staleness::parse(database, call.query()?)?;
     let names = ["prefix", "start", "end", "after", "consistent", "snapshot"];
     let [range @ .., consistent, snapshot] = query::values(&query, names)?;
-    let (mut range, mut moment) = (
+    let (mut range, moment) = (
         parse_range(range)?,
         Moment::parse([consistent.as_deref(), snapshot.as_deref(), None])?,
     );
-    if staleness.0.is_some() {
-        moment.consistent = Some(false);
-    }
     default_prefix(&call.inner, moment.snapshot, &mut range.prefix).await?;
     let ranges = &readable_ranges(&call.principal, &range)?;
     let read = |source| database.count_in(source, ranges);

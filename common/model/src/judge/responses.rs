@@ -215,7 +215,7 @@ fn is_expected(call: &Call, problem: &Problem) -> bool {
 }
 
 fn check_success(call: &Call, reply: &Reply, history: &History) -> Result<(), &'static str> {
-    if let Reply::Rows(rows) = reply {
+    if let Reply::Rows(rows @ Rows { age: None, .. }) = reply {
         let is_held = call.hold().is_some() && rows.next.is_some();
         ensure(
             rows.snapshot.is_some() == is_held,

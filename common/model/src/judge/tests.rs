@@ -440,7 +440,7 @@ fn page_ends_early_only_if_the_run_cuts_pages() {
     let history = |has_short_pages| {
         let page = Page {
             range: Range::prefix("w/"),
-            limit: Some(2),
+            limit: Some(3),
             is_reverse: false,
         };
         let found = Rows {

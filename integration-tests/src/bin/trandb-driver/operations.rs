@@ -1,5 +1,7 @@
 //! The call of the client for each operation.
 
+use std::time::Duration;
+
 use serde_json::{Value as Json, json};
 use trandb_client::{
     Change, ChangeOp, Check, Client, Entry, Error, Key, Mutation, Put, RangePage, SessionId,
@@ -108,6 +110,12 @@ impl Driver {
                 let held = handles.campaign(client, (key, value), ttl.0, wait.0);
                 Ok(encode_held(&held.await?))
             }
+            Op::Overwrite {
+                key,
+                ttl,
+                guard,
+                target,
+            } => Box::pin(self.overwrite((key, ttl.0), guard, target)).await,
             Op::Release { handle } => handles.release(handle).await.map(nothing),
             Op::Leader { key } => {
                 let leader = client.election(key).leader().await?;
@@ -116,6 +124,27 @@ impl Driver {
             Op::Push { queue, job } => Ok(jobs::push(client, &queue, &job).await.map(nothing)?),
             Op::Work(work) => Ok(nothing(tokio::spawn(jobs::work(client.clone(), work)))),
         }
+    }
+
+    async fn overwrite(
+        &self,
+        (key, ttl): (Key, Duration),
+        has_guard: bool,
+        target: Key,
+    ) -> Response {
+        let client = if has_guard {
+            self.client.clone()
+        } else {
+            self.client.unguarded()
+        };
+        let _lock = client.lock(key, ttl).await?;
+        client.put(&target, "first").await?;
+        while client
+            .get(&target)
+            .await?
+            .is_some_and(|found| text(&found.value) == "first")
+        {}
+        Ok(client.put(&target, "former").await.map(nothing)?)
     }
 
     async fn read(&self, keys: Vec<Key>) -> Response {

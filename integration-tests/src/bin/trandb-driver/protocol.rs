@@ -95,6 +95,12 @@ pub(crate) enum Operation {
         ttl: Seconds,
         wait: Seconds,
     },
+    Overwrite {
+        key: Key,
+        ttl: Seconds,
+        guard: bool,
+        target: Key,
+    },
     Campaign {
         key: Key,
         value: String,
@@ -185,7 +191,7 @@ impl From<Error> for Failure {
         let message = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
         if error.outcome() == Outcome::Unknown {
             Self::Unknown(message)
-        } else if error.is_conflict() {
+        } else if error.is_conflict() || error.is_lock_lost() {
             Self::Conflict(message)
         } else if error.is_retryable() {
             Self::Failed(message)

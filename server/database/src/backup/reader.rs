@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use trandb_backup::Block;
 use trandb_common::{KeyRange, Ttl, limits::TRANSACTION_OPERATIONS_MAX, predicate::RangeRead};
 use trandb_engine::{Query, QueryReply, RangeRow, ShardId};
@@ -18,6 +18,9 @@ const LIFETIME: Duration = Duration::from_mins(1);
 
 /// Time between two renewals of that lifetime.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The longest wait for the end of another backup.
+const OTHER_BACKUP_WAIT: Duration = Duration::from_secs(6);
 
 /// The reason why a backup has failed. No entry has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -63,12 +66,13 @@ pub struct BackupReader<S: Shards> {
 
 impl<S: Shards> BackupReader<S> {
     pub(crate) async fn begin(snapshots: &Snapshots<S>) -> Result<Self, BackupError> {
-        // The last shard has a backup's view longest. Two backups that begin together both run.
-        let last = ShardId(snapshots.shards().count().get() - 1);
-        if let Ok(QueryReply::Views(views)) = snapshots.shards().ask(last, &Query::Views).await
-            && views.iter().any(|open| open.view.is_of_backup())
-        {
-            return Err(BackupError::InProgress);
+        let deadline = Instant::now() + OTHER_BACKUP_WAIT;
+        // Two backups that begin together both run.
+        while is_backed_up(snapshots.shards()).await {
+            if Instant::now() >= deadline {
+                return Err(BackupError::InProgress);
+            }
+            sleep(OTHER_BACKUP_WAIT / 60).await;
         }
         let opening = snapshots.open_for(Purpose::Backup, String::new(), Ttl::rounded_up(LIFETIME));
         Ok(Self {
@@ -103,4 +107,11 @@ impl<S: Shards> BackupReader<S> {
         }
         Ok(None)
     }
+}
+
+/// Whether a backup is running. The last shard has its view longest.
+async fn is_backed_up(shards: &impl Shards) -> bool {
+    let last = ShardId(shards.count().get() - 1);
+    let reply = shards.ask(last, &Query::Views).await;
+    matches!(reply, Ok(QueryReply::Views(views)) if views.iter().any(|open| open.view.is_of_backup()))
 }

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use fastrand::Rng;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use trandb_common::{Key, Value};
 use trandb_database::backup::{BackupError, BackupReader};
-use trandb_engine::{Condition, Mutation, ShardId, Step, TransactionOps};
+use trandb_engine::{Condition, Mutation, ShardId, Step, TransactionOps, Ttl};
 
 use super::harness::{CommandFault, FaultyShards, Harness, keys, value, write_to_all_shards};
 
@@ -76,6 +76,55 @@ async fn abandoned_backups_make_way() {
     assert!(harness.0.begin_backup().await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn times_to_live_are_those_of_the_moment() {
+    let harness = Harness::new();
+    for (key, seconds) in keys().into_iter().zip([1, 2, 9]) {
+        let put = Mutation::put(key, value(""), Ttl::try_from(seconds).ok());
+        drop(
+            harness
+                .0
+                .write(put, Condition::default())
+                .await
+                .expect("written"),
+        );
+    }
+    sleep(Duration::from_secs(1)).await;
+    let mut reader = harness.0.begin_backup().await.expect("a backup");
+    harness.run_for_seconds(5).await;
+    let mut seconds = Vec::new();
+    while let Some(block) = reader.next_block().await.expect("a view") {
+        seconds.extend(block.iter().map(|(.., ttl)| ttl.map(Ttl::seconds)));
+    }
+    assert_eq!(seconds, [Some(1), Some(8)]);
+}
+
+/// The old values exceed the budget of other snapshots many times.
+#[tokio::test(start_paused = true)]
+async fn backup_of_a_full_server_outlasts_writes_of_all_keys() {
+    let harness = Harness::with_memory(64 << 20);
+    let (old, new) = (value(&"o".repeat(20_000)), value(&"n".repeat(20_000)));
+    let write = async |write| harness.0.write(write, Condition::default()).await.is_ok();
+    let mut keys = Vec::new();
+    loop {
+        let key = Key::new(&keys.len().to_string()).expect("legal");
+        if !write(Mutation::put(key.clone(), old.clone(), None)).await {
+            break;
+        }
+        keys.push(key);
+    }
+    let reader = harness.0.begin_backup().await.expect("a backup");
+    for key in keys.clone() {
+        let ttl = Ttl::try_from(60).ok();
+        assert!(write(Mutation::SetTtl { key, ttl }).await);
+    }
+    for key in keys.clone() {
+        write(Mutation::put(key.clone(), new.clone(), None)).await;
+        assert!(write(Mutation::Delete { key }).await);
+    }
+    assert!(values(reader).await == vec![old; keys.len()]);
+}
+
 /// Blocks end at 1,024 keys or at their size, and a restore writes each one in a transaction.
 #[tokio::test(start_paused = true)]
 async fn blocks_hold_each_key_once_as_it_was() {
@@ -141,7 +190,7 @@ async fn unreadable_shard_fails_the_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unavailable_shard_delays_other_writes_by_half_a_second() {
+async fn backup_beside_an_unavailable_shard_delays_no_write() {
     let harness = filled().await;
     let _unavailable = harness.local().hold_write_lock(ShardId(2)).await;
     let write = async {
@@ -149,7 +198,7 @@ async fn unavailable_shard_delays_other_writes_by_half_a_second() {
             sleep(Duration::from_millis(30)).await;
             let sent_at = Instant::now();
             harness.put(&keys()[0], "new").await;
-            assert!(sent_at.elapsed() <= Duration::from_millis(510));
+            assert!(sent_at.elapsed().is_zero());
         }
     };
     tokio::select! {
@@ -157,38 +206,4 @@ async fn unavailable_shard_delays_other_writes_by_half_a_second() {
         begun = harness.0.begin_backup() => assert_eq!(begun.err(), Some(BackupError::Unavailable)),
         () = write => {}
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn locks_of_a_dead_backup_end_within_three_seconds() {
-    let harness = filled().await;
-    let unavailable = harness.local().hold_write_lock(ShardId(2)).await;
-    // It is never polled again, and not dropped either.
-    let mut dead = Box::pin(harness.0.begin_backup());
-    assert!(timeout(Duration::from_millis(1), &mut dead).await.is_err());
-    let [key, ..] = keys();
-    let write = || {
-        harness
-            .0
-            .put(key.clone(), value("new"), Condition::default())
-    };
-    let written = timeout(Duration::from_millis(1), write()).await;
-    assert!(
-        written.is_ok(),
-        "a backup locks nothing until all shards have answered"
-    );
-
-    // The shard answers once, and is unavailable again.
-    let mut again = Box::pin(harness.local().hold_write_lock(ShardId(2)));
-    assert!(timeout(Duration::from_millis(1), &mut again).await.is_err());
-    drop(unavailable);
-    assert!(timeout(Duration::from_millis(1), &mut dead).await.is_err());
-    let unavailable = again.await;
-    assert!(timeout(Duration::from_millis(1), write()).await.is_err());
-
-    // The resolver moves the time of the shards, the first one first.
-    sleep(Duration::from_millis(2_100)).await;
-    let _ = timeout(Duration::from_millis(1), harness.0.run_resolver_once()).await;
-    write().await.expect("unlocked");
-    drop(unavailable);
 }

@@ -106,7 +106,8 @@ async fn time_to_live_counts_an_outage_although_one_clock_is_wrong() {
         cluster.crash(&[0, 1, 2]);
         sleep(Duration::from_secs(50)).await;
         cluster.machines[wrong].config.wall_clock = clock(error_ms);
-        (0..returning).for_each(|machine| cluster.start(machine));
+        (1..returning).for_each(|machine| cluster.start(machine));
+        cluster.join(0).await;
         while cluster
             .try_read(0, "lock", 10)
             .await
