@@ -131,6 +131,15 @@ pub fn parse_body(
     Ok((transaction, acknowledged))
 }
 
+/// Returns a transaction that the server has made of another request.
+pub fn without_id(body: ValidTransaction) -> transactions::TransactionSpec {
+    transactions::TransactionSpec {
+        id: None,
+        body,
+        timeout: TRANSACTION_TIMEOUT_DEFAULT,
+    }
+}
+
 /// The id of a transaction, which may be in the head, in the body or in both.
 fn reconcile_ids(
     of_head: Option<TransactionId>,

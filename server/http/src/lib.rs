@@ -22,6 +22,7 @@ mod key_path;
 pub mod list_query;
 pub mod moment;
 pub mod query;
+pub mod range_deletion;
 pub mod rejection;
 pub mod reports;
 pub mod results;

@@ -4,19 +4,19 @@ use axum::response::Response;
 use serde::Serialize;
 use trandb_common::{
     Key, KeyRange, Problem, TransactionOps,
-    limits::{RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT, TRANSACTION_TIMEOUT_DEFAULT},
+    limits::{RANGE_KEYS_MAX, RANGE_LIMIT_DEFAULT},
     predicate::{Predicates, RangeRead},
     wire::{keys::KeyValues, ranges::RangePage},
 };
 use trandb_database::{
     Database, ReadSet, Shards,
-    transactions::{self, Committed, TransactionSpec},
+    transactions::{self, Committed},
 };
 use trandb_engine::{Page, RangeRow, ValidTransaction, VersionedValue};
 use trandb_http::{
     ResponseBody,
     commit::{key_value, range_page, read_bytes},
-    commit_request::Format,
+    commit_request::{Format, without_id},
     encode::encode_read_response,
     list_query::{parse_limit, parse_range},
     moment::{Moment, no_moment},
@@ -181,12 +181,4 @@ fn parse_read(query: &str) -> Result<(TransactionOps, Predicates, Moment), Rejec
         predicates,
         Moment::parse([None, snapshot.as_deref(), hold.as_deref()])?,
     ))
-}
-
-pub(super) fn without_id(body: ValidTransaction) -> TransactionSpec {
-    TransactionSpec {
-        id: None,
-        body,
-        timeout: TRANSACTION_TIMEOUT_DEFAULT,
-    }
 }

@@ -9,10 +9,10 @@ use trandb_common::{
 };
 use trandb_database::{self as database, Database, Shards};
 use trandb_engine::{Condition, ListQuery, ValidTransaction};
-use trandb_http::{query, rejection::Rejection};
+use trandb_http::{commit_request::without_id, query, rejection::Rejection};
 use trandb_security::forbidden;
 
-use super::{Call, many_keys::without_id};
+use super::Call;
 
 #[cfg_attr(test, utoipa::path(
     post, path = "/testing/reset", tag = "operation", operation_id = "reset",

@@ -4,7 +4,7 @@ use trandb_client::{Client, Error};
 use trandb_server::TestServer;
 
 pub(crate) async fn submit(client: &Client, job: u32) -> Result<(), Error> {
-    client.put(format!("queue/{job}"), "").idempotent().await?;
+    client.put(format!("queue/{job}"), "").await?;
     Ok(())
 }
 

@@ -13,6 +13,7 @@ use trandb_http::{
     headers,
     in_flight::Permit,
     key_action, key_segment,
+    range_deletion::deletion_unknown,
     rejection::Rejection,
     upload::IncomingBody,
 };
@@ -21,7 +22,6 @@ use trandb_security::{Principal, Right};
 use crate::routes::{
     Inner,
     keys::{Target, authorized_target},
-    range_deletion::deletion_unknown,
     sessions::closing_unknown,
     table, transactions as handlers,
 };
