@@ -2,7 +2,7 @@
 
 use trandb_common::{
     ErrorCode, Key, Mutation, Problem, TransactionOps,
-    limits::LIST_LIMIT_MAX,
+    limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX},
     predicate::{Predicates, RangeCheck, RangeDelete, RangeRead, RangeTest},
     wire::keys::DeletedKeys,
 };
@@ -46,7 +46,9 @@ pub async fn step<S: Shards>(
     mut range: ListQuery,
     locks: &[Check],
 ) -> Result<DeletedKeys, Rejection> {
-    range.limit = range.limit.min(Limit::RangeKeys.get());
+    // The last step must fit the limits of a range that a transaction deletes.
+    let fitting = Limit::ReadBytes.get().div_ceil(2 * KEY_BYTES_MAX);
+    range.limit = range.limit.min(fitting).min(Limit::RangeKeys.get());
     for _ in 0..TRIES_MAX {
         if let Some(result) = try_step(database, &range, locks).await? {
             return Ok(result);
