@@ -1,7 +1,7 @@
 //! One step of the deletion of a range, for `DELETE /keys`.
 
 use trandb_common::{
-    ErrorCode, Key, Mutation, Problem, TransactionOps,
+    ErrorCode, InvalidTransaction, Key, Mutation, Problem, TransactionOps,
     limits::{KEY_BYTES_MAX, LIST_LIMIT_MAX},
     predicate::{Predicates, RangeCheck, RangeDelete, RangeRead, RangeTest},
     wire::keys::DeletedKeys,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The tries of a step that writers spoil, by adding keys beyond its limit.
-const TRIES_MAX: usize = 3;
+const TRIES_MAX: usize = 8;
 
 /// Counts the keys of `range`, and deletes none.
 pub async fn dry_run<S: Shards>(
@@ -49,9 +49,48 @@ pub async fn step<S: Shards>(
     // The last step must fit the limits of a range that a transaction deletes.
     let fitting = Limit::ReadBytes.get().div_ceil(2 * KEY_BYTES_MAX);
     range.limit = range.limit.min(fitting).min(Limit::RangeKeys.get());
-    for _ in 0..TRIES_MAX {
-        if let Some(result) = try_step(database, &range, locks).await? {
-            return Ok(result);
+    for index in 0..TRIES_MAX {
+        let listed = database.list(range.clone()).await?;
+        let count = listed.keys.len() as u64;
+        // Counted first: an error after the deletion would wrongly say that nothing has changed.
+        let remaining = match listed.next.clone() {
+            Some(last) => {
+                database
+                    .count(ListQuery {
+                        after: Some(last),
+                        ..range.clone()
+                    })
+                    .await?
+            }
+            None => 0,
+        };
+        if remaining > 0 {
+            let deletes = listed
+                .keys
+                .into_iter()
+                .map(|row| Mutation::Delete { key: row.key });
+            let operations = TransactionOps {
+                writes: deletes.collect(),
+                ..TransactionOps::default()
+            };
+            let committed = commit(database, ValidTransaction::new(operations), locks).await?;
+            committed.ok_or(Error::ShardUnavailable)?;
+            return Ok(DeletedKeys {
+                deleted: count,
+                remaining,
+                next: listed.next,
+            });
+        }
+        // The listing may have missed a key that moves. So the last step deletes the range itself.
+        if let Some(committed) =
+            commit(database, last_step(&range, count == 0 && index == 0), locks).await?
+        {
+            let deleted = committed.ranges.deleted.first().copied().unwrap_or(count);
+            return Ok(DeletedKeys {
+                deleted,
+                remaining,
+                next: None,
+            });
         }
     }
     let detail =
@@ -59,59 +98,38 @@ pub async fn step<S: Shards>(
     Err(Rejection::new(ErrorCode::LockTimeout, detail))
 }
 
-/// Returns `None`, and deletes nothing, if the last step finds more keys than expected.
-async fn try_step<S: Shards>(
+/// The transaction that deletes `range`, unless it has more keys than its limit. If the range `seems_empty`, the
+/// transaction only checks that, and needs no log entry.
+fn last_step(range: &ListQuery, seems_empty: bool) -> Result<ValidTransaction, InvalidTransaction> {
+    let (mut keys, mut predicates) = (RangeRead::from(range).range, Predicates::default());
+    // The least key: a deletion needs a prefix or a bound.
+    keys.start = keys.start.or(Key::new("\0").ok());
+    let most = if seems_empty { 0 } else { range.limit as u64 };
+    predicates.range_checks = vec![RangeCheck::new(
+        0,
+        keys.clone(),
+        RangeTest::CountAtMost(most),
+    )];
+    predicates
+        .range_deletes
+        .extend((!seems_empty).then(|| RangeDelete::new(0, keys)));
+    ValidTransaction::with_predicates(TransactionOps::default(), predicates)
+}
+
+/// Commits `body` under `locks`. Returns `None` if its range has too many keys.
+async fn commit<S: Shards>(
     database: &Database<S>,
-    range: &ListQuery,
+    body: Result<ValidTransaction, InvalidTransaction>,
     locks: &[Check],
-) -> Result<Option<DeletedKeys>, Rejection> {
-    let listed = database.list(range.clone()).await?;
-    // Counted first: an error after the deletion would wrongly say that nothing has changed.
-    let remaining = match listed.next.clone() {
-        Some(last) => {
-            database
-                .count(ListQuery {
-                    after: Some(last),
-                    ..range.clone()
-                })
-                .await?
-        }
-        None => 0,
-    };
-    let (mut operations, mut predicates) = (TransactionOps::default(), Predicates::default());
-    let count = listed.keys.len() as u64;
-    if remaining > 0 {
-        let deletes = listed
-            .keys
-            .into_iter()
-            .map(|row| Mutation::Delete { key: row.key });
-        operations.writes = deletes.collect();
-    } else {
-        // The listing may have missed a key that moves. So the last step deletes the range itself, or only reads that
-        // it is empty.
-        let mut keys = RangeRead::from(range).range;
-        keys.start = keys.start.or(Key::new("\0").ok());
-        let most = if count == 0 { 0 } else { range.limit as u64 };
-        predicates.range_checks = vec![RangeCheck::new(
-            0,
-            keys.clone(),
-            RangeTest::CountAtMost(most),
-        )];
-        predicates
-            .range_deletes
-            .extend((count > 0).then(|| RangeDelete::new(0, keys)));
-    }
-    let body = ValidTransaction::with_predicates(operations, predicates);
+) -> Result<Option<Committed>, Rejection> {
     let body = body
         .map_err(|error| Problem::from(&error))?
         .guarded_by(locks.to_vec());
     match database.transact(without_id(body.clone())).await {
-        Ok(Committed { ranges, .. }) => Ok(Some(DeletedKeys {
-            deleted: ranges.deleted.first().copied().unwrap_or(count),
-            remaining,
-            next: listed.next.filter(|_| remaining > 0),
-        })),
-        Err(error @ Error::Conflict(..)) => held_locks::loss(&body, &error).map_or(Ok(None), Err),
+        Ok(committed) => Ok(Some(committed)),
+        Err(
+            error @ (Error::Conflict(..) | Error::TooManyKeys { .. } | Error::TooMuchRead { .. }),
+        ) => held_locks::loss(&body, &error).map_or(Ok(None), Err),
         Err(Error::Unknown { .. }) => Err(deletion_unknown()),
         Err(error) => Err(error.into()),
     }
