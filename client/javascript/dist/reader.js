@@ -242,6 +242,7 @@ export const PAGE_FIELDS = [
       key: bounds.prefix,
       signal,
       read,
+      lacksId: !!hold,
       targetOf: ()=>bounds
     };
     const body = await this.#sender.send(call);

@@ -271,7 +271,7 @@ export class Reader {
       }
       return body;
     };
-    const call = { method: "GET", path, key: bounds.prefix, signal, read, targetOf: () => bounds };
+    const call = { method: "GET", path, key: bounds.prefix, signal, read, lacksId: !!hold, targetOf: () => bounds };
     const body = await this.#sender.send(call);
     if (consistent && body.consistent === false) {
       throw new UnavailableError("The keys have kept changing, and the server could open no snapshot: try again.");

@@ -47,6 +47,14 @@ for (const [winner, next] of [[0, "a"], [1, "b"]]) {
   }
 }
 
+test("a page that opens a snapshot has no hedge", async (t) => {
+  const nodes = new Nodes(t, "ab");
+  const first = nodes.client.keys("").next();
+  assert.deepEqual([await nodes.advance(0), await nodes.advance(1000)], ["a", "a"]);
+  nodes.requests[0].respond(Response.json({ keys: [], next: null, consistent: true }));
+  assert.ok((await first).done);
+});
+
 test("with one endpoint a call has one hedge, and ends with its last attempt", async (t) => {
   const nodes = new Nodes(t, "a", { retries: 1, timeoutMs: 5000, attemptTimeoutMs: 4000 });
   const call = nodes.client.get("k").catch((error) => error);

@@ -62,7 +62,8 @@ test("a loop that has lost its moment fails", async (t) => {
   const loop = client.entries("", PAGES);
   await loop.next();
   await client.snapshotById((await openSnapshots())[0].snapshot).close();
-  await assert.rejects(keysOf(loop), { name: "UnavailableError", reason: "snapshot_ended", message: /run it again/ });
+  const message = /changes its own keys needs \{ consistent: false \}/;
+  await assert.rejects(keysOf(loop), { name: "UnavailableError", reason: "snapshot_ended", message });
 });
 
 test("a limit within one page opens no snapshot, unless the page ends early", async (t) => {

@@ -2,7 +2,11 @@
 
 import asyncio
 import multiprocessing
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
+from contextvars import copy_context
 
 import pytest
 from support import PATIENT, TIMEOUT, Network, eventually, in_parallel, lose_response
@@ -225,3 +229,106 @@ async def test_background_work_is_not_guarded(client, rival):
     async with client.lock("other") as other:
         assert await other.renew()
     assert rival.get("other") is None
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("loss", ["none", "noticed", "unnoticed", "of the lock"])
+async def test_a_task_outlives_its_session(client, rival, loss):
+    async def write_later():
+        await is_closed.wait()
+        await client.add("n")
+
+    is_closed, session = asyncio.Event(), await client.session(ttl=LONG)
+    lock = await client.lock("lock", session=session)
+    child = asyncio.create_task(write_later())
+    if loss == "of the lock":
+        rival.delete("lock")
+    elif loss != "none":
+        rival.session_by_id(session.id).close()
+    if loss != "unnoticed":
+        await lock.renew()
+    await asyncio.gather(session.close())
+    is_closed.set()
+    with pytest.raises(LostError) if loss != "none" else nullcontext():
+        await child
+    assert await client.add("n") == (2 if loss == "none" else 1)
+
+
+def slow_writes():
+    """Returns a network that delays guarded writes, and the response to a release."""
+
+    async def delay(request, forward):
+        await asyncio.sleep(0.5 * is_guarded(request))
+        response = await forward(request)
+        if request.method == "DELETE":
+            network.has_deleted = True
+            await asyncio.sleep(0.5)
+        return response
+
+    network = Network(delay)
+    network.has_deleted = False
+    return network
+
+
+def is_guarded(request):
+    return "Trandb-Lock" in request.headers
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("has_session", [False, True])
+async def test_a_release_fails_no_write_of_a_task(server, has_session):
+    async def write_later():
+        await asyncio.to_thread(eventually, lambda: network.has_deleted)
+        return await client.add("n")
+
+    async with server.async_client(**PATIENT, transport=(network := slow_writes())) as client:
+        session = await client.session(ttl=LONG) if has_session else None
+        lock = await client.lock("lock", ttl=LONG, session=session)
+        writes = asyncio.gather(client.add("n"), write_later())
+        await asyncio.to_thread(eventually, lambda: any(map(is_guarded, network.requests)))
+        await (session or lock).close()
+        assert await writes == [1, 2]
+
+
+def test_a_release_fails_no_write_of_a_thread(server):
+    def write_later():
+        eventually(lambda: network.has_deleted)
+        return db.add("n")
+
+    with server.client(**PATIENT, transport=(network := slow_writes())) as db, ThreadPoolExecutor() as threads:
+        with db.lock("lock", ttl=LONG):
+            writes = [threads.submit(copy_context().run, write) for write in (lambda: db.add("n"), write_later)]
+            eventually(lambda: any(map(is_guarded, network.requests)))
+        assert [write.result() for write in writes] == [1, 2]
+
+
+def test_a_signal_handler_does_not_wait_for_the_write_that_it_interrupts(server, stack):
+    async def interrupt(request, forward):
+        response = await forward(request)
+        if is_guarded(request):
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+            await asyncio.to_thread(eventually, lambda: releases)
+        return response
+
+    releases, options = [], PATIENT | {"timeout": 10 * TIMEOUT}
+    previous = signal.signal(signal.SIGUSR1, lambda *_: releases.append(lock.release()))
+    stack.callback(signal.signal, signal.SIGUSR1, previous)
+    with server.client(**options, transport=Network(interrupt)) as db:
+        lock = db.lock("lock", ttl=LONG)
+        assert db.add("n") == 1 and releases == [True]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("wrap", [lambda call: call, asyncio.ensure_future], ids=range(2))
+async def test_a_replaced_lock_does_not_come_back(client, rival, wrap):
+    await client.lock("lock", ttl=LONG)
+    rival.delete("lock")
+    await (await wrap(client.lock("lock"))).release()
+    assert await client.add("n") == 1
+
+
+def test_a_block_keeps_the_guard_of_its_lost_lock(db, rival):
+    with pytest.raises(LostError, match="lock_lost"), db.lock("lock", ttl=LONG):
+        rival.delete("lock")
+        db.lock("lock").release()
+        db.add("n")

@@ -227,7 +227,7 @@ def test_both_clients_have_the_same_settings():
 
 def test_help_shows_the_results():
     assert str(inspect.signature(trandb.Client.put)).endswith("-> str")
-    assert str(inspect.signature(trandb.Client.entries)).endswith("Iterator[trandb._results.Entry]")
+    assert str(inspect.signature(trandb.Client.entries)).endswith("Rows[trandb._results.Entry]")
     assert inspect.signature(trandb.Client.try_lock).return_annotation == trandb.Lock | None
 
 

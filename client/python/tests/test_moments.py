@@ -124,6 +124,43 @@ def test_each_end_of_a_loop_closes_its_snapshot(server, db):
     assert limited and kept and not snapshots(server)
 
 
+def test_a_closed_iterator_ends_with_its_snapshot(server, db):
+    with db.keys(page_size=2) as rows:
+        next(rows)
+    next(others := db.entries(page_size=2))
+    others.close()
+    eventually(lambda: not snapshots(server))
+    assert not [*rows, *others]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize("page", [0, 1])
+async def test_an_iterator_closes_during_a_fetch(server, db, page):
+    async def close_first(request, forward):
+        if request.url.path == "/keys" and len(found) == page:
+            await rows.close()
+            await asyncio.to_thread(eventually, lambda: not snapshots(server))
+        return await forward(request)
+
+    found = []
+    async with server.async_client(**PATIENT, transport=Network(close_first)) as client:
+        async with client.keys(page_size=1) as rows:
+            async for row in rows:
+                found.append(row)
+        await asyncio.to_thread(eventually, lambda: not snapshots(server))
+    assert len(found) == page
+
+
+def test_a_slow_first_page_opens_one_snapshot(server, db, monkeypatch):
+    async def delay(request, forward):
+        await asyncio.sleep(0.5 * ("hold" in request.url.params))
+        return await forward(request)
+
+    monkeypatch.setattr("trandb._clock._SILENCE_SECONDS", 0.05)
+    with server.client(**PATIENT, transport=(network := Network(delay))) as client:
+        assert len(list(client.keys(page_size=2))) == len(KEYS) and holds(network) == 1
+
+
 def test_the_end_of_a_program_closes_its_snapshot(server, db):
     program = "import sys, trandb; next(rows := trandb.Client(sys.argv[1]).keys(page_size=2))"
     subprocess.run([sys.executable, "-B", "-c", program, server.url], check=True, timeout=TIMEOUT)
@@ -143,7 +180,7 @@ def test_a_lost_moment_is_an_error(server, db, rival):
     next(rows := db.keys(page_size=1))
     rival.snapshot_by_id(*snapshots(server)).close()
     for _ in range(2):
-        with pytest.raises(trandb.SnapshotGoneError, match="begin the loop again, or pass consistent=False"):
+        with pytest.raises(trandb.SnapshotGoneError, match="changes its own keys needs consistent=False"):
             next(rows)
 
 

@@ -136,20 +136,11 @@ def _abandon_if_interrupted(resource: Resource, error: BaseException) -> None:
         resource._abandon()
 
 
-def _iterating(twin: Callable[Concatenate[Any, P], Scan[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
-    def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
-        return _Rows(twin(self._inner, *arguments, **options))
+def _iterating(twin: Callable[Concatenate[Any, P], Scan[T]]) -> Callable[Concatenate[Any, P], "Rows[T]"]:
+    def method(self: _Wrapper, /, *arguments: P.args, **options: P.kwargs) -> Rows[T]:
+        return Rows(twin(self._inner, *arguments, **options))
 
-    return _like(twin, method, GenericAlias(Iterator, get_args(_result_type(twin))))
-
-
-class _Rows(_Wrapper, Iterator[T]):
-    _inner: Scan[T]
-
-    def __next__(self) -> T:
-        if (row := self._inner._take() or run(self._inner._fetch_and_take())) is None:
-            raise StopIteration
-        return row
+    return _like(twin, method, GenericAlias(Rows, get_args(_result_type(twin))))
 
 
 class _Closing(_Wrapper):
@@ -169,6 +160,18 @@ class _Closing(_Wrapper):
         except BaseException as failure:
             _abandon_if_interrupted(self._inner, failure)
             raise
+
+
+class Rows(_Closing, Iterator[T], Generic[T]):
+    __doc__ = (Scan.__doc__ or "").replace("async for", "for")
+    _inner: Scan[T]
+
+    close = _blocking(Scan.close)
+
+    def __next__(self) -> T:
+        if (row := self._inner._take() or run(self._inner._fetch_and_take())) is None:
+            raise StopIteration
+        return row
 
 
 class Stream(_Closing, Iterator[T], Generic[T]):

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from ._arguments import Seconds, to_limit
 from ._clock import now
@@ -16,6 +16,9 @@ from ._resource import Resource, log
 from ._sender import Sender
 from ._sharing import WeakGroup
 from .errors import ClosedError, Error, LostError, WrongDatabaseError
+
+if TYPE_CHECKING:
+    from ._lock import AsyncLock
 
 T = TypeVar("T")
 
@@ -36,7 +39,9 @@ class Lease:
         self._renewed_at = -math.inf
         self._ended = sender.runtime.flag()
         self._children: WeakGroup[Lease] = WeakGroup()
-        self.is_kept = self.is_stopped = False
+        self.locks: WeakGroup[AsyncLock] = WeakGroup()
+        """The locks under a session."""
+        self.is_kept = False
         self._cause: str | None = None
         """Why it has ended, for the log. It is `None` after an end on purpose."""
         if parent:
@@ -84,7 +89,6 @@ class Lease:
 
     def stop(self) -> None:
         """Ends the lease and its renewals on purpose."""
-        self.is_stopped = True
         self.end(None)
 
     def renewal(self, request: Request) -> Request:
@@ -178,6 +182,11 @@ class AsyncHolding(Resource):
         if self._lease.is_lost:
             await self._leave(has_failed=True)
             raise LostError(f"{self._name} may have ended, so the block has not run: {advice}")
+
+    def _leave_guards(self) -> None:
+        """Takes the caller out of the guards that end with it."""
+        for lock in self._lease.locks:
+            lock._leave_guards()
 
     def _abandon(self) -> None:
         self._lease.stop()

@@ -9,7 +9,7 @@ from uuid import UUID
 from ._arguments import Seconds, check_flags, to_ttl, warn
 from ._attempts import RETRY_AGE_MAX
 from ._clock import now
-from ._guards import enter_guard, leave_guard, leaving
+from ._guards import Calls, enter_guard, leave_guard, leaving
 from ._handover import undo_on_failure
 from ._http import Request, Response
 from ._ids import new_id
@@ -208,13 +208,21 @@ class AsyncLock(AsyncHolding):
         self._acquired_at = now()
         self._own_session: AsyncSession | None = None
         self._has_guard = claim.guard
+        self._writes, self._releases = Calls(claim.client._sender), Calls(claim.client._sender)
+        if parent:
+            parent.locks.add(self)
 
     @property
     def _is_guarding(self) -> bool:
-        claim = self._claim
-        # Closing the session stands in for a release.
-        is_closed = claim.session and not self._is_given_up and claim.session._lease.is_stopped
-        return self._has_guard and not (is_closed or self._lease.is_inherited or claim.client._sender.is_closed)
+        return self._has_guard and not (self._lease.is_inherited or self._claim.client._sender.is_closed)
+
+    def _replaces(self, other: "AsyncLock") -> bool:
+        """Whether `other` is an earlier, and so lost, lock of the same key. A block keeps its guard until its end."""
+        is_same = other.key == self.key and other._claim.client._sender is self._claim.client._sender
+        return is_same and other.fencing_token < self.fencing_token and not other._entry.locked()
+
+    def _leave_guards(self) -> None:
+        leave_guard(self)
 
     @property
     def key(self) -> str:
@@ -272,10 +280,24 @@ class AsyncLock(AsyncHolding):
 
     @leaving
     async def release(self) -> bool:
-        """Frees the lock and leaves its guard. Returns `False` if it had ended. A later holder keeps its lock."""
+        """Frees the lock and leaves its guard. Returns `False` if it had ended. A later holder keeps its lock.
+
+        It first waits for the guarded writes that other threads and tasks have begun.
+        """
         if self._lease.is_inherited:
             return False
-        self._is_given_up, was_held = True, self.is_held
+        self._is_given_up = True
+        with self._releases.running():
+            try:
+                if self.is_held:
+                    await self._writes.wait(now() + self._claim.client._sender.settings.timeout)
+            except BaseException:
+                self._abandon()
+                raise
+            return await self._free()
+
+    async def _free(self) -> bool:
+        was_held = self.is_held
         pauses, held = self._claim.client._sender.state.lock_pauses, now() - self._acquired_at
         # A waiter of this client may see the release before its response arrives.
         pauses.begin(self.key, held)
@@ -303,7 +325,8 @@ class AsyncLock(AsyncHolding):
     def _abandon(self) -> None:
         if self._lease.is_inherited:
             return
-        self._has_guard = False
+        self._has_guard &= not self.is_held
+        leave_guard(self)
         super()._abandon()
         if self._own_session:
             self._own_session._abandon()

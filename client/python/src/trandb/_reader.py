@@ -1,6 +1,7 @@
 """Reads of keys and ranges, from the present or from a snapshot."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -128,9 +129,9 @@ class AsyncReader:
     ) -> Scan[KeyInfo]:
         """Iterates over the keys of a prefix or a range, in byte order. All keys are of one moment.
 
-        A loop over several pages keeps a snapshot until its last page, or until the iterator is dropped. If that
-        snapshot is lost, the loop raises `SnapshotGoneError`. `consistent=False` needs no snapshot, and only promises
-        that a key which exists all the time comes exactly once.
+        A loop over several pages keeps a snapshot until its last page, or until the iterator is closed or dropped.
+        If that snapshot is lost, the loop raises `SnapshotGoneError`. `consistent=False` needs no snapshot, and only
+        promises that a key which exists all the time comes exactly once. A loop that changes its own keys needs it.
 
         `after` continues an earlier iteration behind its last key, also with `reverse`.
         """
@@ -166,7 +167,9 @@ class AsyncReader:
             is_held = "hold" in moment and body["next"] is not None
             return parse_rows(body), body["next"], to_hex_id(body["snapshot"]) if is_held else None
 
-        return await self._send(self._range_request(path, keys, limit=size, **options, **moment), parse)
+        request = self._range_request(path, keys, limit=size, **options, **moment)
+        # Each copy would open a snapshot.
+        return await self._send(replace(request, is_hedged=False) if "hold" in moment else request, parse)
 
     def _may_hold(self, consistent: bool) -> bool:
         check_flags(consistent=consistent)

@@ -11,6 +11,7 @@ from ._arguments import check_flags, check_key, check_prefix
 from ._clock import now
 from ._hold import HOLD_SECONDS, Hold
 from ._range import Range, to_range
+from ._resource import Resource
 from ._sender import Sender
 from ._sharing import Slots
 from .errors import InvalidArgumentError, SnapshotGoneError
@@ -22,10 +23,10 @@ Fetched: TypeAlias = tuple[Sequence[T], str | None, str | None]
 """The rows of a page, its `next`, and the snapshot that `hold` has opened."""
 
 
-class Scan(Generic[T]):
+class Scan(Resource, Generic[T]):
     """The rows of a range, for `async for`. It fetches one page at a time, and can go on right after an error.
 
-    If several readers share it, each row goes to one of them.
+    If several readers share it, each row goes to one of them. `close` or the end of a `with` block ends it early.
     """
 
     def __init__(
@@ -50,13 +51,24 @@ class Scan(Generic[T]):
         self._rows: deque[T] = deque()
         self._sender, self._may_hold = sender, may_hold
         self._hold: Hold | None = None
+        self._is_closed = False
         self._fetchers: dict[int, Slots] = {}
         """By process, since a child must not wait for a thread of its parent."""
+
+    async def close(self) -> None:
+        """Ends the iteration for all readers, and frees its snapshot."""
+        self._is_closed = True
+        if self._hold:
+            self._hold.end()
+
+    @property
+    def _has_pages(self) -> bool:
+        return self._rest is not None and self._left != 0 and not self._is_closed
 
     def _take(self) -> T | None:
         """Returns a row that was already fetched."""
         try:
-            return self._rows.popleft()
+            return None if self._is_closed else self._rows.popleft()
         except IndexError:
             return None
 
@@ -65,13 +77,13 @@ class Scan(Generic[T]):
         fetchers, ticket = self._fetchers.setdefault(os.getpid(), Slots(self._sender.runtime, 1)), object()
         try:
             await fetchers.take(ticket, math.inf)
-            while (row := self._take()) is None and self._rest is not None and self._left != 0:
+            while (row := self._take()) is None and self._rest is not None and self._has_pages:
                 rows, last, _ = await self._fetch_page(self._rest, min(self._page_size, self._left or self._page_size))
                 rest = None if last is None else self._rest.following(last, reverse=self._reverse)
                 left = None if self._left is None else max(0, self._left - len(rows))
                 # In one step, so that an interrupt neither repeats nor skips the page.
                 self._rows, self._rest, self._left = deque(rows), rest, left
-            if self._hold and (self._rest is None or self._left == 0):
+            if self._hold and not self._has_pages:
                 self._hold.end()
             return row
         finally:
@@ -100,7 +112,9 @@ class Scan(Generic[T]):
             hold.failed_at = now()
             if isinstance(error, SnapshotGoneError):
                 hold.end()
-                advice = "begin the loop again, or pass consistent=False to read each page at its own moment"
+                if self._is_closed:
+                    return (), None, None
+                advice = "a loop that changes its own keys needs consistent=False, and one that only reads can run anew"
                 error.args = (f"the loop has lost its moment: {advice} ({error})",)
             raise
 

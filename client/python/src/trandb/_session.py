@@ -4,6 +4,8 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
+from ._clock import now
+from ._guards import leaving
 from ._handover import undo_on_failure
 from ._http import JSON_HEADERS, Effect, Request, Response, post_json
 from ._lease import AsyncHolding, Lease
@@ -72,16 +74,40 @@ class AsyncSession(AsyncHolding):
             return False
         return self.is_held or not self._lease.is_kept
 
+    @leaving
     async def close(self) -> None:
         """Ends the session, and returns once its keys are deleted. After an error it ends with its time to live."""
         if self._lease.is_inherited:
             return
         self._is_given_up = True
-        await self._lease.close()
+        try:
+            await self._end_guards()
+        finally:
+            await self._lease.close()
         request = Request("DELETE", f"/sessions/{self.id}", effect=Effect.REPEATABLE)
         await self._sender.send(replace(request, is_urgent=True), lambda response: response.expect(204))
 
+    async def _end_guards(self) -> None:
+        """Ends the guards of the locks that are certainly held, and waits for the writes that still carry them."""
+        locks = [lock for lock in self._lease.locks if lock._is_guarding and lock.is_held]
+        if not locks:
+            return
+        # Another client may have closed the session.
+        with suppress(Error):
+            await self.renew()
+        for lock in locks:
+            lock._has_guard &= not lock.is_held
+        deadline = now() + self._sender.settings.timeout
+        for lock in locks:
+            if lock.is_held:
+                await lock._writes.wait(deadline)
+
+    def _abandon(self) -> None:
+        self._leave_guards()
+        super()._abandon()
+
     async def _leave(self, has_failed: bool) -> None:
+        self._leave_guards()
         if self._is_given_up or self._lease.is_inherited:
             return
         was_lost = self._lease.is_kept and not self.is_held

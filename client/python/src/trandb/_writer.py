@@ -208,8 +208,10 @@ class AsyncWriter(AsyncReader):
         request = key_request(write, if_version, if_absent)
         refuse_in_function(self, WRITE)
         may_conflict = bool(id or if_version is not UNSET or if_absent or write._session)
-        with guarded(self._sender, request), _lost_refusals(may_conflict):
-            return await self._sender.write(request, parse, str(write._target), None if id is None else to_uuid(id))
+        used = None if id is None else to_uuid(id)
+        async with guarded(self._sender, request):
+            with _lost_refusals(may_conflict):
+                return await self._sender.write(request, parse, str(write._target), used)
 
     async def delete_range(self, keys: Range | str, *, all: bool = False) -> int:
         """Deletes the keys of a prefix or a range, and returns their number. Only with `all` may that be all keys.
@@ -297,10 +299,11 @@ class AsyncWriter(AsyncReader):
         if not (used or writes):
             return await self._sender.send(request, parse)
         may_conflict = bool(id or body["checks"] or any("session" in row for row in body["writes"]))
-        with guarded(self._sender, request) if writes else nullcontext(), _lost_refusals(may_conflict):
-            if used:
-                return await self._sender.write_as(request, parse, used, request.key if id is None else None)
-            return await self._sender.write(request, parse, request.key, None)
+        async with guarded(self._sender, request) if writes else nullcontext():
+            with _lost_refusals(may_conflict):
+                if used:
+                    return await self._sender.write_as(request, parse, used, request.key if id is None else None)
+                return await self._sender.write(request, parse, request.key, None)
 
     async def outcome(self, id: UUID | str) -> Outcome | None:
         """Returns the outcome of the write with this id. After `None` its request may still arrive."""
