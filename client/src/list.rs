@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
-use http::{Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use trandb_common::{
     SnapshotId,
     limits::{KEY_BYTES_MAX, LIST_DELIMITERS_MAX, LIST_LIMIT_MAX, RANGE_KEYS_MAX},
@@ -20,7 +20,7 @@ use crate::{
     effect::Effect,
     error::Kind,
     held_snapshot::{HOLD_TIME, HeldSnapshot},
-    request::{build_request, invalid_key},
+    request::{Unhedged, build_request, invalid_key, read_request},
     response::{self, AttemptError},
 };
 
@@ -232,7 +232,21 @@ impl List {
         parse: impl Fn(&Response<Bytes>) -> Result<A, AttemptError>,
     ) -> Result<A, Error> {
         self.client.refuse_in_function()?;
-        let result = self.client.read(&self.prefix, target, parse).await;
+        let (key, mut request) = (
+            Key::new(&self.prefix).ok(),
+            read_request(Method::GET, target)?,
+        );
+        if self.held.is_some()
+            && self.consistent
+            && self.snapshot.or(self.held_snapshot()).is_none()
+        {
+            // A second copy would open a second snapshot.
+            request.extensions_mut().insert(Unhedged);
+        }
+        let result = self
+            .client
+            .send(key.as_ref(), Effect::Read, request, parse)
+            .await;
         match self.held_snapshot() {
             Some(_) => result.map_err(Error::of_held_listing),
             None => result,

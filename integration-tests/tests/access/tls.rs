@@ -96,19 +96,20 @@ async fn new_certificate_drops_no_request() {
     let server = old.start(TLS);
     let [kept, later] =
         [&old, &new].map(|secrets| secrets.https(server.address()).build().expect("valid"));
-    kept.put("k", "").await.expect("trusted");
+    // It only reads, since the acknowledgement of a write may need a second connection.
+    kept.get("k").await.expect("trusted");
     old.write("server.pem", &new.read("server.pem"));
     eventually("the key is found not to match", async || {
         let fresh = old.https(server.address()).build().expect("valid");
         fresh.put("k", "").await.expect("the old pair stays");
-        kept.put("k", "").await.expect("the connection stays");
+        kept.get("k").await.expect("the connection stays");
         server.log().contains("not reloaded")
     })
     .await;
     old.write("server.key", &new.read("server.key"));
     eventually("the new certificate is served", async || {
         let is_new = later.get("k").await.is_ok();
-        kept.put("k", "").await.expect("the connection stays");
+        kept.get("k").await.expect("the connection stays");
         is_new
     })
     .await;

@@ -517,19 +517,32 @@ fn write_without_an_id_keeps_its_other_options() {
 }
 
 #[test]
-fn export_without_keys_replaces_only_a_file_without_keys() {
+fn copy_without_lasting_keys_replaces_only_a_file_without_them() {
     let (shell, folder) = (Shell::with(["a"]), tempfile::tempdir().expect("a folder"));
+    shell.ok("put lock held --ttl 1h");
     for name in ["plain", "packed.gz"] {
         let path = folder.path().join(name);
         let export = |prefix| format!("export {prefix} -o {} --json", path.display());
-        for prefix in ["b", "b", "a"] {
+        for prefix in ["b", "b", "lock", "lock", "a"] {
             shell.ok(&export(prefix));
         }
         let good = fs::read(&path).expect("a file");
-        assert_eq!(
-            json(&shell.feed(&export("b"), "").stderr)["reason"],
-            "last_copy"
-        );
+        for prefix in ["b", "lock"] {
+            assert_eq!(
+                json(&shell.feed(&export(prefix), "").stderr)["reason"],
+                "last_copy"
+            );
+        }
         assert_eq!(fs::read(&path).expect("a file"), good);
+    }
+    let backup = |name| format!("backup {} --json", folder.path().join(name).display());
+    shell.ok(&backup("good"));
+    shell.ok("delete a");
+    assert_eq!(
+        json(&shell.feed(&backup("good"), "").stderr)["reason"],
+        "last_copy"
+    );
+    for _ in 0..2 {
+        shell.ok(&backup("cache"));
     }
 }

@@ -203,10 +203,13 @@ async fn unrelated_locks_do_not_block() {
         .send_request(&Request::put(format!("/keys/{same}"), "x"))
         .await
         .assert_status(200);
-    server
-        .send_request(&Request::get("/keys"))
-        .await
-        .assert_status(200);
+    for listing in [
+        format!("/keys?prefix={same}"),
+        "/keys?consistent=false".to_owned(),
+    ] {
+        let listed = server.send_request(&Request::get(listing)).await;
+        listed.assert_status(200);
+    }
     let _occupied = shards.hold_write_lock(shard).await;
     server
         .send_request(&Request::put(format!("/keys/{other}"), "x"))

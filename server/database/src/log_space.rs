@@ -39,7 +39,7 @@ pub fn reserve_divisor(journal: &Journal, command: &Command) -> Result<u64, Disk
         Command::Prepare(_) | Command::Commit(_) | Command::Enqueue { .. } | Command::Batch(_) => {
             true
         }
-        Command::View(view) => view.step.locked_prefix().is_some(),
+        Command::View(it) => it.step.locked_prefix().is_some() && !it.view.is_of_backup(),
         Command::Session(session) => matches!(
             session.step,
             SessionStep::Open(_) | SessionStep::OpenLocal(_)

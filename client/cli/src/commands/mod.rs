@@ -28,3 +28,8 @@ pub(super) mod txn;
 pub(super) mod updates;
 pub(super) mod verify;
 pub(super) mod watch;
+
+/// Whether a key shows that its database has data. An emptied database soon has locks and other expiring keys again.
+fn is_lasting(key: &trandb_client::Key, ttl: Option<trandb_client::Ttl>) -> bool {
+    ttl.is_none() && !trandb_archive::is_bookkeeping(key)
+}

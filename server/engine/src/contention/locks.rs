@@ -21,7 +21,7 @@ impl AttemptId {
     const KIND: u128 = 0b11 << 62;
     const OF_BACKUP: u128 = 0b01 << 62;
 
-    /// Marks the id as that of a backup's view. The mark changes no command's result, only the budget of old values.
+    /// Marks the id as that of a backup's view. Backups have their own limits of views, old values and disk space.
     #[must_use]
     pub fn of_backup(self) -> Self {
         Self(self.0 & !Self::KIND | Self::OF_BACKUP)

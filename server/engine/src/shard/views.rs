@@ -119,7 +119,7 @@ impl Shard {
             (_, None) if is_lock && (self.clock > expires || self.attempts.is_finalized(view)) => {
                 expired
             }
-            (_, None) if is_lock && Limit::Snapshots.is_reached_by(self.views.len()) => {
+            (_, None) if is_lock && Limit::Snapshots.is_reached_by(self.rivals_of(command)) => {
                 Reply::Refused(Refusal::Overloaded)
             }
             (_, Some(State::Locked { is_granted, .. })) if is_lock && is_granted => Reply::Ack,
@@ -153,6 +153,16 @@ impl Shard {
                 self.remove_view(view, self.clock);
                 self.end_lock_round(view, expires)
             }
+        }
+    }
+
+    /// The number of views that count against a new one. Readers cannot use up the limit of backups.
+    fn rivals_of(&self, command: &ViewCommand) -> usize {
+        // The older steps of locks must replay as they ran.
+        if command.view.is_of_backup() && matches!(command.step, ViewStep::LockWithoutLog { .. }) {
+            self.views.keys().filter(|it| it.is_of_backup()).count()
+        } else {
+            self.views.len()
         }
     }
 

@@ -7,8 +7,8 @@ use trandb_common::{
     limits::{SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX},
 };
 use trandb_engine::{
-    Command, Mutation, Refusal, Reply, ShardId, SnapshotRestorer, ViewError, ViewRead, ViewReply,
-    ViewStep,
+    AttemptId, Command, Mutation, Refusal, Reply, ShardId, SnapshotRestorer, ViewError, ViewRead,
+    ViewReply, ViewStep,
 };
 
 use super::{
@@ -230,6 +230,12 @@ fn views_are_limited() {
         excess.lock(&mut world, SHARD),
         Reply::Refused(Refusal::Overloaded)
     );
+    let number = u128::MAX - AttemptId(u128::MAX).of_backup().0;
+    let backup = Round::new(number, "", &world);
+    let (prefix, since) = (String::new(), world.now);
+    let lock = ViewStep::LockWithoutLog { prefix, since };
+    assert_eq!(backup.send(&mut world, SHARD, lock), Reply::Ack);
+    backup.end(&mut world);
     rounds[7].end(&mut world);
     assert_eq!(excess.lock(&mut world, SHARD), Reply::Ack);
 }

@@ -40,26 +40,35 @@ pub(super) async fn download(global: &Global, path: Option<&Path>) -> Result<Sum
         copied = async { copy(request_any(global).await?, &mut output).await } => copied?,
     };
     if let Some(path) =
-        path.filter(|_| output.appears_at_the_end() && !summary.contents.is_worth_keeping())
+        path.filter(|_| output.appears_at_the_end() && worth(&summary) != (true, true))
     {
-        check_is_dispensable(path)?;
+        check_is_dispensable(path, &summary)?;
     }
     output.finish()?;
     Ok(summary)
 }
 
+/// Whether a backup is complete and has data, and whether it also has a lasting key.
+fn worth(summary: &Summary) -> (bool, bool) {
+    let is_worth_keeping = summary.contents.is_worth_keeping();
+    (
+        is_worth_keeping,
+        is_worth_keeping && summary.has_lasting_data,
+    )
+}
+
 /// Fails if the file at `path` may be the last copy of a database that has lost its data.
-fn check_is_dispensable(path: &Path) -> Result<(), Failure> {
+fn check_is_dispensable(path: &Path, new: &Summary) -> Result<(), Failure> {
     let is_blank = match fs::metadata(path) {
         Ok(metadata) => metadata.len() == 0,
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
     // A file that cannot be read to its end may still have keys.
-    if is_blank || reading::verify(path).is_ok_and(|earlier| !earlier.contents.is_worth_keeping()) {
+    if is_blank || reading::verify(path).is_ok_and(|earlier| worth(&earlier) <= worth(new)) {
         return Ok(());
     }
     let what = format!(
-        "no backup was saved: the database is empty or has only a part of its keys, and {} may be their last copy",
+        "no backup was saved: the database has no lasting key or only a part of its keys, and {} may be their last copy",
         path.display()
     );
     Err(Failure::refused(Refusal::LastCopy, what).with_hint("name another file"))

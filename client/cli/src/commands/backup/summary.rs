@@ -6,6 +6,7 @@ use trandb_backup::{Block, Contents};
 
 use crate::{
     commands::following::future_warning,
+    commands::is_lasting,
     failure::Failure,
     io::{
         print::as_json,
@@ -83,6 +84,9 @@ pub(super) struct Summary {
     pub(super) time: Time,
     #[serde(skip)]
     pub(super) contents: Contents,
+    /// Whether a key [is lasting](is_lasting). Only a [`Tally`] knows that.
+    #[serde(skip)]
+    pub(super) has_lasting_data: bool,
     pub(super) taken_at: String,
     #[serde(flatten)]
     dry_run: Option<DryRun>,
@@ -101,18 +105,24 @@ struct DryRun {
 pub(super) struct Tally {
     progress: KeyProgress,
     contents: Contents,
+    has_lasting_data: bool,
 }
 
 impl Tally {
     /// `value_bytes` is the size of all values, if it is known.
     pub(super) fn new(value_bytes: Option<u64>) -> Self {
         let (progress, contents) = (KeyProgress::new(value_bytes, false), Contents::default());
-        Self { progress, contents }
+        Self {
+            progress,
+            contents,
+            has_lasting_data: false,
+        }
     }
 
     pub(super) fn add(&mut self, block: &Block) {
         self.contents.add(block);
-        for (_, value, _) in block {
+        for (key, value, ttl) in block {
+            self.has_lasting_data |= is_lasting(key, *ttl);
             self.progress.count_key(value.len() as u64);
             self.progress.advance_bar(value.len() as u64);
         }
@@ -121,7 +131,10 @@ impl Tally {
     /// Removes the progress bar.
     pub(super) fn summary(&self, taken_at: Time) -> Summary {
         self.progress.clear();
-        Summary::new(self.contents.clone(), taken_at, self.progress.totals())
+        Summary {
+            has_lasting_data: self.has_lasting_data,
+            ..Summary::new(self.contents.clone(), taken_at, self.progress.totals())
+        }
     }
 }
 
@@ -132,6 +145,7 @@ impl Summary {
             keys: contents.keys,
             time,
             contents,
+            has_lasting_data: false,
             taken_at: humantime::format_rfc3339_seconds(time.into()).to_string(),
             dry_run: None,
             totals,

@@ -2,15 +2,17 @@
 
 use std::{
     fs::File,
-    io::{ErrorKind, Read as _, Write as _},
+    io::{ErrorKind, Write as _},
     path::{Path, PathBuf},
 };
 
-use flate2::{Compression, read::GzDecoder, write::GzEncoder};
+use flate2::{Compression, write::GzEncoder};
 use trandb_archive::is_bookkeeping;
 use trandb_client::{Key, Ttl};
+use trandb_common::export::{Records, Text};
 
 use crate::{
+    commands::is_lasting,
     failure::{Failure, Refusal},
     io::{
         export_format,
@@ -30,6 +32,8 @@ pub(super) struct Lines {
     last: Option<Key>,
     /// Whether a key was written that is not the record of a restore or a mirror.
     has_data: bool,
+    /// Whether such a key has no time to live.
+    has_lasting_data: bool,
     line: Vec<u8>,
 }
 
@@ -50,6 +54,7 @@ impl Lines {
             output,
             last: None,
             has_data: false,
+            has_lasting_data: false,
             line: Vec::new(),
         })
     }
@@ -79,6 +84,7 @@ impl Lines {
         self.progress.count_key(value.len() as u64);
         self.progress.advance_bar(value.len() as u64);
         self.has_data |= !is_bookkeeping(&key);
+        self.has_lasting_data |= is_lasting(&key, ttl);
         self.last = Some(key);
         Ok(())
     }
@@ -88,10 +94,10 @@ impl Lines {
         self.progress.clear();
         if let Some(path) = self
             .replaced
-            .filter(|path| !self.has_data && !is_blank(path))
+            .filter(|path| !self.has_lasting_data && is_last_copy(path, self.has_data))
         {
             let what = format!(
-                "nothing was exported: there are no keys, and {} may be their last copy",
+                "nothing was exported: there are no lasting keys, and {} may be their last copy",
                 path.display()
             );
             return Err(Failure::refused(Refusal::LastCopy, what)
@@ -121,13 +127,16 @@ impl Lines {
     }
 }
 
-/// Returns whether the file at `path` is missing or empty, or is an empty text in gzip.
-fn is_blank(path: &Path) -> bool {
-    match File::open(path) {
-        Ok(file) => {
-            file.metadata().is_ok_and(|it| it.len() == 0)
-                || matches!(GzDecoder::new(file).read(&mut [0]), Ok(0))
-        }
-        Err(error) => error.kind() == ErrorKind::NotFound,
+/// Returns whether the file at `path` has more than an export without lasting keys, which may have `expiring` ones.
+fn is_last_copy(path: &Path, has_expiring: bool) -> bool {
+    // A file that cannot be read may still have keys.
+    match File::open(path).and_then(Text::new) {
+        Ok(text) => Records::new(text.reader, 1).any(|read| {
+            !has_expiring
+                || read
+                    .ok()
+                    .is_none_or(|it| is_lasting(&it.record.key, it.record.ttl))
+        }),
+        Err(error) => error.kind() != ErrorKind::NotFound,
     }
 }
