@@ -50,8 +50,8 @@ export function holdSnapshot({ sender, closing, cleanups }: Holder, id: string):
 export function explainLostMoment(cause: unknown): never {
   if (!(cause instanceof TranDBError && cause.status === 410)) throw cause;
   throw new UnavailableError(
-    "The loop has lost the moment that it was reading. A loop that changes its own keys needs " +
-      "{ consistent: false }. If it only reads, discard its results, and run it again.",
+    "The loop has lost the moment that it was reading. Discard its results, and run it again. If the pages may be " +
+      "of different moments, pass { consistent: false }.",
     { problem: cause.problem, cause },
   );
 }

@@ -62,7 +62,7 @@ test("a loop that has lost its moment fails", async (t) => {
   const loop = client.entries("", PAGES);
   await loop.next();
   await client.snapshotById((await openSnapshots())[0].snapshot).close();
-  const message = /changes its own keys needs \{ consistent: false \}/;
+  const message = /pass \{ consistent: false \}/;
   await assert.rejects(keysOf(loop), { name: "UnavailableError", reason: "snapshot_ended", message });
 });
 

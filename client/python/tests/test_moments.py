@@ -180,7 +180,7 @@ def test_a_lost_moment_is_an_error(server, db, rival):
     next(rows := db.keys(page_size=1))
     rival.snapshot_by_id(*snapshots(server)).close()
     for _ in range(2):
-        with pytest.raises(trandb.SnapshotGoneError, match="changes its own keys needs consistent=False"):
+        with pytest.raises(trandb.SnapshotGoneError, match="pass consistent=False"):
             next(rows)
 
 

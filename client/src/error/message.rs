@@ -30,7 +30,7 @@ impl Error {
         match (self.0.effect, self.outcome(), self.may_be_sent_again()) {
             _ if self.0.attempts == 0 => "",
             _ if self.0.is_moment_lost => {
-                "; the listing has lost its moment: begin it again, or set `consistent` to false if the loop changes many of its own keys"
+                "; the listing has lost its moment: begin it again, or set `consistent` to false"
             }
             (_, Outcome::Unknown, _) if self.0.is_cluster_change => {
                 "; the change may have been made: check the cluster's status"

@@ -200,6 +200,41 @@ async fn initial_watch_has_the_present_keys_and_then_the_changes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn loop_rewrites_more_keys_than_the_budget_holds() {
+    for (route, reverse) in [
+        ("keys", false),
+        ("keys", true),
+        ("values", false),
+        ("values", true),
+    ] {
+        let server = InProcessServer::new(&["--shards=2", "--memory-limit=16MiB"]);
+        for number in 10..40 {
+            put(&server, &format!("p{number}"), vec![b'x'; 200_000]).await;
+        }
+        let (mut position, mut snapshot, mut seen) = ("hold=30".to_owned(), Json::Null, 0);
+        loop {
+            let target = format!("/{route}?prefix=p&limit=10&reverse={reverse}&{position}");
+            let page = json_of(&server, Request::get(target)).await;
+            for row in page[route].as_array().expect("rows") {
+                put(&server, row["key"].as_str().expect("a key"), "").await;
+                seen += 1;
+            }
+            let Some(next) = page["next"].as_str() else {
+                break;
+            };
+            if snapshot.is_null() {
+                snapshot = page["snapshot"].clone();
+            }
+            position = format!(
+                "after={next}&snapshot={}",
+                snapshot.as_str().expect("an id")
+            );
+        }
+        assert_eq!(seen, 30);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn held_page_opens_a_snapshot_only_if_further_pages_follow() {
     for (route, rows) in [("keys", "keys"), ("values", "values")] {
         let server = server_with(["p1", "p2", "p3"]).await;

@@ -126,7 +126,7 @@ pub use commands::{
 pub use contention::{
     gate::{Gate, GateRequest, Proposal, Verdict},
     lock_queue::{Blocker, LockMode, LockRequest, Ticket},
-    locks::{AttemptId, LockTable},
+    locks::{AttemptId, LockTable, LoopOrder},
     policy::{
         AttemptPlan, Backoff, ContentionPolicy, Forecast, Lane, Mechanisms, QUEUE_AFTER_TRIES,
     },

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trandb_common::{ErrorCode, Key, SnapshotId, Ttl, limits::SNAPSHOT_TTL_MAX};
 use trandb_database::{Database, Error, Hold, Shards, Source};
-use trandb_engine::ListQuery;
+use trandb_engine::{ListQuery, LoopOrder};
 use trandb_security::{Principal, Right};
 
 use crate::{query, rejection::Rejection};
@@ -51,11 +51,16 @@ impl Moment {
     }
 
     /// The request of `principal` for a snapshot of `prefix`, if there is one.
-    pub fn hold(self, principal: &Principal, prefix: &str) -> Option<Hold> {
+    pub fn hold(self, principal: &Principal, prefix: &str, reverse: bool) -> Option<Hold> {
         let ttl = self.hold?;
+        let order = if reverse {
+            LoopOrder::Reverse
+        } else {
+            LoopOrder::Forward
+        };
         let refusal = principal.prefix_refusal(Right::Read, prefix);
         let owner = refusal.map(|_| principal.session_owner());
-        Some(Hold { ttl, owner })
+        Some(Hold { ttl, order, owner })
     }
 
     /// Runs `read` as the parameters say. See [`Database::at_one_moment`].
@@ -70,7 +75,8 @@ impl Moment {
             let source = self.snapshot.map_or(Source::Present, Source::Snapshot);
             return Ok((read(source).await?, None));
         }
-        let result = database.at_one_moment(keys, self.hold(principal, keys.0), read, next);
+        let hold = self.hold(principal, keys.0, keys.1.iter().any(|range| range.reverse));
+        let result = database.at_one_moment(keys, hold, read, next);
         result.await.map_err(no_moment)
     }
 }

@@ -84,7 +84,7 @@ pub(super) async fn get<S: Shards>(call: Call<S>) -> Result<Response<ResponseBod
             let mut result = read_now(database, &body).await?;
             let has_next = |page: &Page| page.has_more;
             if let Some(read) = range.filter(|_| result.1.as_ref().is_some_and(has_next))
-                && let Some(hold) = moment.hold(&call.principal, &read.range.prefix)
+                && let Some(hold) = moment.hold(&call.principal, &read.range.prefix, read.reverse)
             {
                 result.1 = None;
                 let page = |id| database.snapshots().page(id, read);

@@ -51,7 +51,7 @@ function holdSnapshot({ sender, closing, cleanups }, id) {
 }
 /** Rethrows the error of a page, with advice if the loop's snapshot is gone. */ function explainLostMoment(cause) {
   if (!(cause instanceof TranDBError && cause.status === 410)) throw cause;
-  throw new UnavailableError("The loop has lost the moment that it was reading. A loop that changes its own keys needs " + "{ consistent: false }. If it only reads, discard its results, and run it again.", {
+  throw new UnavailableError("The loop has lost the moment that it was reading. Discard its results, and run it again. If the pages may be " + "of different moments, pass { consistent: false }.", {
     problem: cause.problem,
     cause
   });

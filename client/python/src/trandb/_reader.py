@@ -131,7 +131,7 @@ class AsyncReader:
 
         A loop over several pages keeps a snapshot until its last page, or until the iterator is closed or dropped.
         If that snapshot is lost, the loop raises `SnapshotGoneError`. `consistent=False` needs no snapshot, and only
-        promises that a key which exists all the time comes exactly once. A loop that changes its own keys needs it.
+        promises that a key which exists all the time comes exactly once.
 
         `after` continues an earlier iteration behind its last key, also with `reverse`.
         """

@@ -114,7 +114,7 @@ class Scan(Resource, Generic[T]):
                 hold.end()
                 if self._is_closed:
                     return (), None, None
-                advice = "a loop that changes its own keys needs consistent=False, and one that only reads can run anew"
+                advice = "begin the loop again, or pass consistent=False to read each page at its own moment"
                 error.args = (f"the loop has lost its moment: {advice} ({error})",)
             raise
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 use trandb_common::{Key, SessionOwner, SnapshotId, Ttl, Version};
-use trandb_engine::{Layout, ListQuery, LogTime, Query, QueryReply, ShardId, Unsettled};
+use trandb_engine::{Layout, ListQuery, LogTime, LoopOrder, Query, QueryReply, ShardId, Unsettled};
 
 use super::Source;
 use crate::{
@@ -29,6 +29,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Hold {
     /// The time to live of the snapshot.
     pub ttl: Ttl,
+    /// The order of the pages.
+    pub order: LoopOrder,
     /// The client that may renew and close the snapshot, although it may not read all its keys.
     pub owner: Option<SessionOwner>,
 }
@@ -65,9 +67,7 @@ impl<S: Shards> Database<S> {
         if let Some(hold) = hold {
             return self.hold(prefix, hold, read, |it| next(it).is_some()).await;
         }
-        let opening = self
-            .snapshots
-            .open_leased(prefix.into(), Purpose::Reads(None));
+        let opening = self.snapshots.open_leased(prefix.into(), Purpose::Reads);
         let snapshot = in_time(opening).await?;
         Ok((read(snapshot.id).await.map_err(retryable)?, None))
     }
@@ -76,13 +76,13 @@ impl<S: Shards> Database<S> {
     pub async fn hold<T, F: Future<Output = Result<T, Error>>>(
         &self,
         prefix: &str,
-        Hold { ttl, owner }: Hold,
+        Hold { ttl, order, owner }: Hold,
         read: impl FnOnce(SnapshotId) -> F,
         has_next: impl FnOnce(&T) -> bool,
     ) -> Result<(T, Option<SnapshotId>), Error> {
         let opening = self
             .snapshots
-            .open_for(Purpose::Reads(owner), prefix.into(), ttl);
+            .open_for(Purpose::Loop(order, owner), prefix.into(), ttl);
         let snapshot = in_time(opening).await?;
         let result = read(snapshot.id()).await.map_err(retryable)?;
         let kept = has_next(&result).then(|| snapshot.keep());

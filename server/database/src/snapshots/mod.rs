@@ -18,7 +18,7 @@ use tokio::{
     time::Instant,
 };
 use trandb_common::{SessionOwner, SnapshotId, Ttl};
-use trandb_engine::{AttemptId, Cursor, ShardId, ViewError};
+use trandb_engine::{AttemptId, Cursor, LoopOrder, ShardId, ViewError};
 use trandb_trace::Instrument as _;
 
 pub(crate) use self::leased::LeasedSnapshot;
@@ -46,8 +46,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) enum Purpose {
     /// Reads, and a watch from its moment. The shards must keep their change logs, which slows down writes.
     Watch,
-    /// Reads alone. The id may name an owner.
-    Reads(Option<SessionOwner>),
+    /// The reads of one request.
+    Reads,
+    /// The pages of a loop. The id may name an owner.
+    Loop(LoopOrder, Option<SessionOwner>),
     /// A backup, whose old values have a larger budget.
     Backup,
 }

@@ -52,13 +52,15 @@ impl<'a, S: Shards> Round<'a, S> {
         prefix: &str,
         since: LogTime,
     ) -> Self {
-        let (layout, attempt) = (shards.layout(), context.new_attempt_id());
+        let layout = shards.layout();
+        let attempt = context.new_attempt_id().with_loop_order(None);
         let attempt = match purpose {
-            Purpose::Reads(Some(owner)) => {
-                AttemptId(SnapshotId::from(attempt.0).owned_by(owner).into())
+            Purpose::Loop(order, owner) => {
+                let id = SnapshotId::from(attempt.with_loop_order(Some(order)).0);
+                AttemptId(owner.map_or(id, |owner| id.owned_by(owner)).into())
             }
             Purpose::Backup => attempt.of_backup(),
-            _ => attempt,
+            Purpose::Watch | Purpose::Reads => attempt,
         };
         let view = layout
             .slot_of_prefix(prefix)

@@ -12,6 +12,15 @@ use std::{
 use serde::{Deserialize, Serialize};
 use trandb_common::{Key, KeyRange};
 
+/// The order in which a loop reads the pages of a view. It needs no key that it has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoopOrder {
+    /// From the least key on.
+    Forward,
+    /// From the greatest key on.
+    Reverse,
+}
+
 /// An attempt of a coordinator to commit a transaction. Every attempt has a unique id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct AttemptId(pub u128);
@@ -20,6 +29,9 @@ impl AttemptId {
     /// The upper two bits of the id's counter, which no counter reaches.
     const KIND: u128 = 0b11 << 62;
     const OF_BACKUP: u128 = 0b01 << 62;
+    /// In the id of a view, these bits of the counter give way to the order of its loop.
+    const FORWARD: u128 = 1 << 45;
+    const REVERSE: u128 = 1 << 46;
 
     /// Marks the id as that of a backup's view. Backups have their own limits of views, old values and disk space.
     #[must_use]
@@ -30,6 +42,24 @@ impl AttemptId {
     /// Whether the id has [that mark](Self::of_backup).
     pub fn is_of_backup(self) -> bool {
         self.0 & Self::KIND == Self::OF_BACKUP
+    }
+
+    /// Notes in the id of a view whether it serves a loop, and in which order.
+    #[must_use]
+    pub fn with_loop_order(self, order: Option<LoopOrder>) -> Self {
+        let mark = order.map_or(0, |order| match order {
+            LoopOrder::Forward => Self::FORWARD,
+            LoopOrder::Reverse => Self::REVERSE,
+        });
+        Self(self.0 & !(Self::FORWARD | Self::REVERSE) | mark)
+    }
+
+    pub(crate) fn loop_order(self) -> Option<LoopOrder> {
+        match self.0 & (Self::FORWARD | Self::REVERSE) {
+            Self::FORWARD => Some(LoopOrder::Forward),
+            Self::REVERSE => Some(LoopOrder::Reverse),
+            _ => None,
+        }
     }
 }
 

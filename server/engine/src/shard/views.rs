@@ -312,7 +312,10 @@ impl Shard {
             _ if !is_inside => Err(ViewError::Outside),
             changes => changes.ok_or(ViewError::Lost),
         };
-        let changes_in = |range: &KeyRange| changes(range.prefix.starts_with(prefix));
+        let changes_in = |range: &KeyRange| match changes(range.prefix.starts_with(prefix))? {
+            changes if changes.lacks(|key| range.locate(key)) => Err(ViewError::Lost),
+            changes => Ok(changes),
+        };
         let entries = |range, reverse| {
             let present = self.visible_range(Some(id), move |key| KeyRange::locate(range, key));
             let changes = changes_in(range)?;
@@ -330,6 +333,10 @@ impl Shard {
             ViewRead::Prefix => ViewReply::Prefix(prefix.clone()),
             ViewRead::Keys(keys) => {
                 let changes = changes(keys.iter().all(|key| key.as_str().starts_with(prefix)))?;
+                let is_lost = |key: &Key| changes.lacks(|lost| lost.cmp(key.as_bytes()));
+                if keys.iter().any(is_lost) {
+                    return Err(ViewError::Lost);
+                }
                 ViewReply::Keys(self.rows_in_view(changes, keys, *opened)?)
             }
             ViewRead::Page(page, shards) | ViewRead::Outline(page, shards) => {

@@ -4,12 +4,15 @@
 //! key. A view thus finds a key in the first generation, from its own on, that has an image of it. If there is none,
 //! the key is unchanged. A generation that ends hands its images down to the older ones.
 //!
-//! The images have a budget. It does not apply while a backup's view is open: they then count as stored data.
+//! The images have a budget. Beyond it the oldest views are lost, unless the largest generation is that of a loop. It
+//! then drops its images in the order of the loop, and only the reads that need them fail. So a loop may rewrite all the
+//! keys that it has passed. The budget does not apply while a backup's view is open: the images then count as stored data.
 //!
 //! The generations are no part of a shard's state: no command depends on them, and a copied replica lacks them.
 
 use std::{
     borrow::Borrow,
+    cmp::Ordering,
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
     iter,
     ops::Bound::{Included, Unbounded},
@@ -22,7 +25,7 @@ use super::{
     prefix_search::prefixes_of,
     undo_log::MemorySize as _,
 };
-use crate::AttemptId;
+use crate::{AttemptId, LoopOrder};
 
 /// The memory that an image takes beside that of its entry, in bytes: its share of a half-full map node.
 const IMAGE_BYTES: u64 = 96;
@@ -49,6 +52,10 @@ struct Generation {
     images: BTreeMap<ImageKey, Option<BeforeImage>>,
     /// The time to live of the former session of each image's value, keyed by the value's version counter.
     session_ttls: BTreeMap<u64, Ttl>,
+    /// The memory of the images, in bytes.
+    bytes: u64,
+    /// The least and the greatest key of which the view has lost an image.
+    lost: Option<(Key, Key)>,
 }
 
 impl Generation {
@@ -58,6 +65,21 @@ impl Generation {
             .range::<[u8], _>((Included(prefix.as_bytes()), Unbounded))
             .map(|(key, _)| &key.0)
             .take_while(move |key| key.as_str().starts_with(prefix))
+    }
+
+    /// Removes the image of `key`, and returns its memory with it.
+    fn take(&mut self, key: &Key) -> (Option<BeforeImage>, u64) {
+        let image = self.images.remove(key.as_bytes()).flatten();
+        let bytes = image_bytes(key, image.as_ref());
+        self.bytes -= bytes;
+        (image, bytes)
+    }
+
+    fn note_loss(&mut self, key: &Key) {
+        self.lost = Some(match self.lost.take() {
+            Some((least, greatest)) => (least.min(key.clone()), greatest.max(key.clone())),
+            None => (key.clone(), key.clone()),
+        });
     }
 
     fn note_session(&mut self, counter: u64, ttl: Ttl) {
@@ -132,6 +154,8 @@ impl Generations {
             counter,
             images: BTreeMap::new(),
             session_ttls: BTreeMap::new(),
+            bytes: 0,
+            lost: None,
         });
     }
 
@@ -172,8 +196,8 @@ impl Generations {
         for heir in (0..index).rev() {
             let keys = ended.keys_under(&self.all[heir].prefix);
             for key in keys.cloned().collect::<Vec<_>>() {
-                let image = ended.images.remove(key.as_bytes()).flatten();
-                self.bytes -= image_bytes(&key, image.as_ref());
+                let (image, bytes) = ended.take(&key);
+                self.bytes -= bytes;
                 let counter = image.as_ref().map(|image| Entry::from(image).counter);
                 if let Some((counter, ttl)) =
                     counter.and_then(|counter| ended.session_ttls.get_key_value(&counter))
@@ -188,9 +212,7 @@ impl Generations {
                 );
             }
         }
-        for (ImageKey(key), image) in ended.images {
-            self.bytes -= image_bytes(&key, image.as_ref());
-        }
+        self.bytes -= ended.bytes;
     }
 
     /// The newest generation whose prefix has `key`.
@@ -217,6 +239,20 @@ impl Generations {
         }
     }
 
+    /// Drops the first image of the largest generation, in the order of its loop. Returns `None` if it has no loop.
+    fn drop_passed_image(&mut self) -> Option<()> {
+        let largest = (0..self.all.len()).max_by_key(|index| self.all[*index].bytes)?;
+        let holder = &mut self.all[largest];
+        let reverse = holder.view.loop_order()? == LoopOrder::Reverse;
+        let key = in_order(holder.images.keys(), reverse).next()?.0.clone();
+        self.bytes -= holder.take(&key).1;
+        let readers = self.all.range_mut(..=largest);
+        for one in readers.filter(|one| key.as_str().starts_with(&one.prefix)) {
+            one.note_loss(&key);
+        }
+        Some(())
+    }
+
     /// Adds the image for a change that `keeps_value`, or not, unless the generation has an earlier one.
     fn insert(
         &mut self,
@@ -225,32 +261,34 @@ impl Generations {
         keeps_value: bool,
         image: impl FnOnce() -> Option<BeforeImage>,
     ) {
-        match self.all[index].images.entry(ImageKey(key)) {
+        let Generation { images, bytes, .. } = &mut self.all[index];
+        self.bytes -= *bytes;
+        match images.entry(ImageKey(key)) {
             btree_map::Entry::Vacant(vacant) => {
                 let image = image();
-                self.bytes += image_bytes(&vacant.key().0, image.as_ref());
+                *bytes += image_bytes(&vacant.key().0, image.as_ref());
                 vacant.insert(image);
             }
             btree_map::Entry::Occupied(earlier) => {
                 if let Some(image) = earlier.into_mut() {
-                    self.bytes -= image.bytes();
+                    *bytes -= image.bytes();
                     image.shares_value &= keeps_value;
-                    self.bytes += image.bytes();
+                    *bytes += image.bytes();
                 }
             }
         }
+        self.bytes += *bytes;
     }
 
-    /// Records the entry that `key` has before a change. Beyond the budget the oldest images are dropped.
+    /// Records the entry that `key` has before a change. It enforces the budget.
     pub(crate) fn record(&mut self, key: &Key, before: Option<Entry<'_>>, change: Change) {
         let Some(newest) = self.newest_with(key) else {
             return;
         };
         // A key that has come and gone needs no image.
-        let images = &mut self.all[newest].images;
-        if change == Change::Removal && matches!(images.get(key.as_bytes()), Some(None)) {
-            images.remove(key.as_bytes());
-            self.bytes -= image_bytes(key, None);
+        let holder = &mut self.all[newest];
+        if change == Change::Removal && matches!(holder.images.get(key.as_bytes()), Some(None)) {
+            self.bytes -= holder.take(key).1;
             return;
         }
         // The write of a later version has recorded the image already. Most writes of a busy key end here.
@@ -269,10 +307,12 @@ impl Generations {
             .is_some_and(|newest| entry.counter <= self.all[newest].counter)
     }
 
-    /// Drops the oldest images until the rest fits the budget.
+    /// Drops images until the rest fits the budget.
     pub(crate) fn enforce_budget(&mut self) {
         while self.bytes() > self.budget {
-            self.drop_oldest_images();
+            if self.drop_passed_image().is_none() {
+                self.drop_oldest_images();
+            }
         }
     }
 
@@ -300,6 +340,14 @@ pub(crate) struct Changes<'a> {
 impl<'a> Changes<'a> {
     fn generations(self) -> impl Iterator<Item = &'a Generation> {
         self.of.all.range(self.first..)
+    }
+
+    /// Whether the view may have lost an image of the keys that `locate` calls equal.
+    pub(crate) fn lacks(self, locate: impl Fn(&[u8]) -> Ordering) -> bool {
+        let lost = self.of.all[self.first].lost.as_ref();
+        lost.is_some_and(|(least, greatest)| {
+            locate(least.as_bytes()).is_le() && locate(greatest.as_bytes()).is_ge()
+        })
     }
 
     /// Returns a lookup from a value's version counter to the time to live of its former session. It covers the values

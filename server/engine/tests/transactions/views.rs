@@ -2,13 +2,15 @@
 
 use std::{assert_matches, time::Duration};
 
+use proptest::{prelude::*, test_runner::RngSeed};
 use trandb_common::{
-    KeyRange,
+    Key, KeyRange,
     limits::{SNAPSHOT_WATCH_GRACE, SNAPSHOTS_MAX},
+    predicate::RangeRead,
 };
 use trandb_engine::{
-    AttemptId, Command, Mutation, Refusal, Reply, ShardId, SnapshotRestorer, ViewError, ViewRead,
-    ViewReply, ViewStep,
+    AttemptId, Command, LoopOrder, Mutation, Refusal, Reply, ShardId, SnapshotRestorer, ViewError,
+    ViewRead, ViewReply, ViewStep,
 };
 
 use super::{
@@ -105,6 +107,42 @@ fn oldest_view_is_lost_beyond_the_budget() {
     );
     assert_eq!(older.assert_shows_prefix(&world), Err(ViewError::Lost));
     assert_eq!(newer.assert_shows_prefix(&world), Ok(()));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    /// The reads themselves check what they show.
+    #[test]
+    fn views_beyond_the_budget_show_their_moment_or_nothing(
+        steps in prop::collection::vec((0..10_u8, 0..8_usize, 0..3_usize), 0..40),
+    ) {
+        let names = ["p1", "p2", "p3", "p4", "q1", "q2", "q3", "q4"];
+        let orders = [None, Some(LoopOrder::Forward), Some(LoopOrder::Reverse)];
+        let (mut world, mut rounds) = (World::with_outcome_budget(1, 2 * 35_000), Vec::new());
+        for name in names {
+            put(&mut world, name, 10_000, None);
+        }
+        for (number, (kind, index, choice)) in (0..).zip(steps) {
+            let key = Key::new(names[index]).expect("legal");
+            match kind {
+                0 | 1 => {
+                    let prefix = ["", "p", "q"][index % 3];
+                    rounds.push(Round::opened_for(orders[choice], number, prefix, &mut world));
+                }
+                2 if index < rounds.len() => rounds.remove(index).end(&mut world),
+                3 => assert!(world.write(&Mutation::Delete { key })),
+                _ => put(&mut world, names[index], 10_000, None),
+            }
+            prop_assert!(world.shards[0].view_bytes() <= 35_000);
+            for (round, name) in rounds.iter().flat_map(|round| names.map(|name| (round, name))) {
+                let key = Key::new(name).expect("legal");
+                let rest = KeyRange::prefix(&round.prefix).following(key, choice == 0);
+                let shown = round.assert_shows_moment(&world, &RangeRead::new(0, rest, Some(9), false));
+                prop_assert!(matches!(shown, Ok(()) | Err(ViewError::Lost)));
+            }
+        }
+    }
 }
 
 #[test]

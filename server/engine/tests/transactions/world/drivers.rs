@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, hash::Hash, time::Duration};
 
 use trandb_common::{Key, KeyRange, SessionId, SessionOwner, Version, predicate::RangeRead};
 use trandb_engine::{
-    AttemptId, Check, Command, LogTime, Page, Query, QueryReply, Reply, SessionCommand,
+    AttemptId, Check, Command, LogTime, LoopOrder, Page, Query, QueryReply, Reply, SessionCommand,
     SessionQuery, SessionReply, SessionState, SessionStep, ShardId, Transaction, TransactionId,
     TransactionOutcome, Ttl, ValidTransaction, ViewCommand, ViewError, ViewRead, ViewReply,
     ViewStep, Withheld, route,
@@ -82,7 +82,18 @@ impl Round {
 
     /// Runs a round that meets no lock.
     pub(crate) fn opened(number: u128, prefix: &str, world: &mut World) -> Self {
+        Self::opened_for(None, number, prefix, world)
+    }
+
+    /// The same for a loop in this order.
+    pub(crate) fn opened_for(
+        order: Option<LoopOrder>,
+        number: u128,
+        prefix: &str,
+        world: &mut World,
+    ) -> Self {
         let mut round = Self::new(number, prefix, world);
+        round.view = round.view.with_loop_order(order);
         for shard in [all_shards(world), all_shards(world)].into_iter().flatten() {
             round.step(world, shard);
         }
