@@ -2,7 +2,7 @@
 //!
 //! Each node stores the cluster's time beside that of its wall clock. After a restart its wall clock thus gives an
 //! *estimate* of the time that the cluster would have reached. Before the node serves, it asks the other members for
-//! their estimates. It believes its own only as far as another one confirms it, so one wrong clock expires nothing early.
+//! their estimates. It believes the latest time that two clocks confirm, so one wrong clock expires nothing early.
 //! The confirmed time since its last log entry is its [`Downtime`], which its shards add to their steady time.
 
 use std::sync::{Arc, atomic::Ordering};
@@ -56,13 +56,15 @@ impl Context {
         let others = self.groups.other_members();
         let answers =
             peer_request::send_to_all(&self.peers, &others, &PeerRequest::EstimatedTime).await;
-        // The time of a node that serves outranks all estimates.
-        let confirmed = answers
-            .into_iter()
-            .map(|(_, answer): (_, (bool, LogTime))| answer)
-            .max();
-        let confirmed = confirmed.map(|(_, estimate)| estimate);
-        let until = own.min(confirmed.or(others.is_empty().then_some(own))?);
+        let mut estimates: Vec<(bool, LogTime)> = answers.into_iter().map(|(_, it)| it).collect();
+        estimates.push((false, own));
+        estimates.sort_unstable();
+        let until = match estimates[..] {
+            // The time of a node that serves outranks all estimates.
+            [.., (true, time)] => own.min(time),
+            [.., (_, second_latest), _] => second_latest,
+            _ => others.is_empty().then_some(own)?,
+        };
         Some(Downtime {
             since: log_end.max(stored_at),
             until: LogTime(until.0.saturating_sub(MARGIN_MS)),
