@@ -21,8 +21,6 @@ ENV _TRANDB_DEFAULT_DATA_DIR=/data
 # A number, since an empty file system has no /etc/passwd to look a name up in.
 USER 65532:65532
 ENV TRANDB_LISTEN=0.0.0.0:8080
-# Large values go back to the system when they are freed. Otherwise that begins only near the memory ceiling.
-ENV GLIBC_TUNABLES=glibc.malloc.mmap_threshold=131072
 # Clients; the other nodes of a cluster.
 EXPOSE 8080 8081
 # Exec form: there is no shell. Asks where process 1 listens. Loading a data directory may take minutes;

@@ -79,6 +79,13 @@ pub const TRANSACTION_RANGES_MAX: usize = 16;
 /// Most keys that a transaction reads or deletes in one range, and most keys of a page with values.
 pub const RANGE_KEYS_MAX: usize = 10_000;
 
+/// Largest total size of the keys that the ranges of one transaction delete, in bytes (1 MiB). Their number is at most
+/// [`RANGE_KEYS_MAX`].
+pub const DELETED_KEY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Largest body with the options of a request, or with one integer, in bytes. It fits the longest prefix, escaped.
+pub const SMALL_BODY_BYTES_MAX: usize = 8 * 1024;
+
 /// Default number of keys in a page with values.
 pub const RANGE_LIMIT_DEFAULT: usize = 1000;
 

@@ -46,6 +46,12 @@ impl Ttl {
         Self::new(NonZeroU32::new(seconds).unwrap_or(NonZeroU32::MIN))
     }
 
+    /// The time that is left after `age`, rounded up. `None` if it has run out.
+    pub fn left_after(self, age: Duration) -> Option<Self> {
+        let left = Duration::from(self).saturating_sub(age);
+        (!left.is_zero()).then(|| Self::rounded_up(left))
+    }
+
     const fn new(seconds: NonZeroU32) -> Self {
         Self {
             seconds,

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 
 import crowds
@@ -67,6 +68,9 @@ def run(trial: Trial) -> None:
         for node in trial.nodes:
             await_ready(trial, node)
         check_sample(phase, data)
+    if plan.disk:
+        with begin("restart") as phase:
+            restart(phase, data)
     trial.end()
 
 
@@ -118,6 +122,18 @@ def check_refill(phase: Phase, data: Dataset) -> None:
         if time.monotonic() - last_progress > REFILL_PATIENCE_SECONDS:
             raise Failure(f"values of {size} bytes refill only {share:.2f} of the memory limit")
         trial.sleep(0.5)
+
+
+def restart(phase: Phase, data: Dataset) -> None:
+    """Kills all nodes at the end of a load on the full database. Each directory opens in its own container."""
+    with Phase(phase.trial, "last-load", PHASE_SECONDS) as last:
+        loads.load(last, data)
+    with ExitStack() as stops:
+        for node in phase.trial.nodes:
+            stops.enter_context(node.stopped(kill=True))
+    for node in phase.trial.nodes:
+        await_ready(phase.trial, node)
+    check_sample(phase, data)
 
 
 def check_sample(phase: Phase, data: Dataset) -> None:

@@ -24,16 +24,27 @@ const INPUTS_MIN: usize = 10;
 /// The number of mutations for each fuzzer.
 const MUTATIONS: usize = 200;
 
-fn body_of(target: &str) -> fn(&[u8]) {
+/// The most that a fuzzer may allocate at a time: a constant, and a multiple of its input.
+const PEAK_BYTES: u64 = 1 << 20;
+const PEAK_PER_INPUT_BYTE: u64 = 100;
+
+/// The fuzzers that make large values from a few bytes, and store them in a server.
+const EXPANDING: [&str; 3] = ["connection_bytes", "program", "request"];
+
+fn run(target: &str, input: &[u8]) {
     let mut bodies = fuzz::BODIES.into_iter();
-    bodies
-        .find(|(name, _)| *name == target)
-        .expect("a known target")
-        .1
+    let (_, body) = bodies.find(|(name, _)| *name == target).expect("a target");
+    let peak = allocation_counter::measure(|| body(input)).bytes_max;
+    let constant = if EXPANDING.contains(&target) {
+        12 << 20
+    } else {
+        PEAK_BYTES
+    };
+    let allowed = constant + PEAK_PER_INPUT_BYTE * input.len() as u64;
+    assert!(peak <= allowed, "{peak} bytes for {}", input.len());
 }
 
 fn replay(target: &str) {
-    let body = body_of(target);
     let regressions = inputs("regressions", target);
     assert!(
         !regressions.is_empty(),
@@ -43,7 +54,7 @@ fn replay(target: &str) {
     assert!(corpus.len() >= INPUTS_MIN, "{} inputs", corpus.len());
     for path in regressions.into_iter().chain(corpus) {
         println!("{}", path.display());
-        body(&fs::read(&path).expect("an input"));
+        run(target, &fs::read(&path).expect("an input"));
     }
 }
 
@@ -64,7 +75,7 @@ fn run_mutations(target: &str) {
             mutate(&mut input, donor, &mut rng);
         }
         fs::write(&file, &input).expect("a writable folder");
-        body_of(target)(&input);
+        run(target, &input);
     }
     fs::remove_file(file).expect("the last input");
 }

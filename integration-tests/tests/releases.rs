@@ -298,7 +298,12 @@ impl Release {
 
     /// Exports the checkpoint of a node that has returned after a recovery, and starts that cluster, which lists it.
     async fn open_recovered_cluster(&self) {
-        let export = ["export", &self.path("r2/checkpoints/1"), &self.path("kept")];
+        let export = [
+            "export",
+            "--all",
+            &self.path("r2/checkpoints/1"),
+            &self.path("kept"),
+        ];
         assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));
         let lines = fs::read_to_string(self.path("kept/shard-0-epoch-1.jsonl")).expect("an export");
         assert!(lines.contains("\"lost\""), "{lines}");

@@ -54,7 +54,7 @@ export declare class Transaction {
     putJson(key: string, value: unknown, options?: PutLifetime, ...rest: never[]): void;
     /** Deletes `key`, which need not have a value. */
     delete(key: string, ...rest: never[]): void;
-    /** Deletes the keys that a range has at the commit, up to 10,000. */
+    /** Deletes the keys that a range has at the commit: up to 10,000 in all ranges, with 1 MiB of names. */
     deleteRange(range: Selection, options?: {
         readonly all?: boolean;
     }, ...rest: never[]): void;

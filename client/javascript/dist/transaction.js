@@ -133,7 +133,7 @@ export class Transaction {
       op: "delete"
     }, rest);
   }
-  /** Deletes the keys that a range has at the commit, up to 10,000. */ deleteRange(range, options = {}, ...rest) {
+  /** Deletes the keys that a range has at the commit: up to 10,000 in all ranges, with 1 MiB of names. */ deleteRange(range, options = {}, ...rest) {
     const deleted = toDeletedRange(range, checkFields(options, [
       "all"
     ], rest).all);

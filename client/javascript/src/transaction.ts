@@ -165,7 +165,7 @@ export class Transaction {
     this.#addStep(key, { op: "delete" }, rest);
   }
 
-  /** Deletes the keys that a range has at the commit, up to 10,000. */
+  /** Deletes the keys that a range has at the commit: up to 10,000 in all ranges, with 1 MiB of names. */
   deleteRange(range: Selection, options: { readonly all?: boolean } = {}, ...rest: never[]): void {
     const deleted = toDeletedRange(range, checkFields(options, ["all"], rest).all);
     this.#state.deleteRange(deleted);

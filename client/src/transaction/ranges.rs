@@ -65,7 +65,7 @@ impl Transaction {
     /// Deletes all keys that `range` has at the commit, including those that the transaction has written so far. It
     /// reads nothing, so it causes no conflict. The commit refuses an empty prefix without bounds.
     ///
-    /// The commit fails if the range has more than 10,000 keys.
+    /// The commit fails if all deleted ranges have more than 10,000 keys, or 1 MiB of keys.
     /// [`Committed::deleted`](crate::Committed::deleted) has their number.
     pub fn delete_range(&self, range: KeyRange) -> Result<(), Error> {
         self.state()?.workspace.writes.delete_range(range);

@@ -9,11 +9,11 @@
 //!
 //! Format 1 differs in its positions, which have only a cursor and a time, and it has no steps.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use trandb_common::{Key, Value, limits::TRANSACTION_BYTES_MAX};
 
 use crate::{
-    frames::{FrameReader, FrameWriter},
+    frames::{FrameReader, FrameWriter, bounded},
     invalid::InvalidBackup,
 };
 
@@ -23,6 +23,19 @@ const MAGIC_PREFIX: &[u8] = b"trandb changes ";
 
 /// The largest payload. One transaction can write 16 MiB, append to as much again, and delete ranges of long keys.
 const PAYLOAD_BYTES_MAX: usize = 16 * TRANSACTION_BYTES_MAX;
+
+/// The most changes and transactions of a batch together.
+const BATCH_ITEMS_MAX: usize = 1 << 20;
+
+fn bounded_changes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(Key, Change)>, D::Error> {
+    bounded(from, BATCH_ITEMS_MAX, |_| 1)
+}
+
+fn bounded_transactions<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Transaction>, D::Error> {
+    bounded(from, BATCH_ITEMS_MAX, |it: &Transaction| {
+        1 + it.changes.len()
+    })
+}
 
 /// A change of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +54,7 @@ pub struct Transaction {
     /// The time of the commit. Commit times never decrease from one transaction to the next.
     pub time: u64,
     /// One change for each key.
+    #[serde(deserialize_with = "bounded_changes")]
     pub changes: Vec<(Key, Change)>,
 }
 
@@ -109,6 +123,7 @@ impl From<Position1> for Position {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The transactions.
+    #[serde(deserialize_with = "bounded_transactions")]
     pub transactions: Vec<Transaction>,
     /// The position after them.
     pub end: Position,
@@ -124,7 +139,10 @@ impl Batch {
 #[derive(Serialize, Deserialize)]
 enum Frame {
     Start1(Position1),
-    Batch1(Vec<Transaction>, Position1),
+    Batch1(
+        #[serde(deserialize_with = "bounded_transactions")] Vec<Transaction>,
+        Position1,
+    ),
     End,
     Start(Start),
     Batch(Batch),

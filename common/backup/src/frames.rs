@@ -1,14 +1,51 @@
 //! Compressed frames with chained checksums. The crate's documentation has their layout.
 
-use std::io::{Read as _, Write as _};
+use std::{
+    fmt,
+    io::{Read as _, Write as _},
+};
 
 use flate2::{Compression, bufread::DeflateDecoder, write::DeflateEncoder};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{DeserializeOwned, Error as _, SeqAccess, Visitor},
+};
 use twox_hash::XxHash3_64;
 
 use crate::invalid::InvalidBackup;
 
 const HEADER_BYTES: usize = 12;
+
+/// Decodes a list whose items have a `weight` of at most `most` together. An item of a few bytes takes far more in memory.
+pub(crate) fn bounded<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+    most: usize,
+    weight: fn(&T) -> usize,
+) -> Result<Vec<T>, D::Error> {
+    struct List<T>(usize, fn(&T) -> usize);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(formatter, "at most {} items", self.0)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<T>, A::Error> {
+            let (mut items, mut weight) = (Vec::new(), 0);
+            while let Some(item) = list.next_element()? {
+                weight += self.1(&item);
+                if weight > self.0 {
+                    return Err(A::Error::invalid_length(weight, &self));
+                }
+                items.push(item);
+            }
+            Ok(items)
+        }
+    }
+
+    deserializer.deserialize_seq(List(most, weight))
+}
 
 /// Encodes the frames of one file.
 #[derive(Debug, Default)]

@@ -15,10 +15,13 @@
 use std::io::Read as _;
 
 use flate2::read::GzDecoder;
-use serde::{Deserialize, Serialize};
-use trandb_common::{Key, Ttl, Value, limits::TRANSACTION_BYTES_MAX};
+use serde::{Deserialize, Deserializer, Serialize};
+use trandb_common::{
+    Key, Ttl, Value,
+    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX},
+};
 
-use self::frames::{FrameReader, FrameWriter};
+use self::frames::{FrameReader, FrameWriter, bounded};
 pub use self::{
     contents::{Contents, MIRROR_KEY, RESTORE_KEY, SHRINKAGE_MAX, memory_bytes, mirror_is_loading},
     invalid::InvalidBackup,
@@ -52,9 +55,15 @@ enum Frame {
         taken_at_ms: u64,
     },
     /// A block of format 1.
-    PermanentBlock(Vec<(Key, Value)>),
+    PermanentBlock(#[serde(deserialize_with = "bounded_block")] Vec<(Key, Value)>),
     End,
-    Block(Block),
+    Block(#[serde(deserialize_with = "bounded_block")] Block),
+}
+
+fn bounded_block<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    bounded(from, TRANSACTION_OPERATIONS_MAX, |_| 1)
 }
 
 /// Names the consecutive regular backups between which their database has lost nothing.

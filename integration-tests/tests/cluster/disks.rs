@@ -66,7 +66,10 @@ async fn lazy_cluster_changes_epoch_only_after_crashes() {
 #[ignore = "slow: just suite process-clusters"]
 async fn damaged_node_is_rebuilt_from_its_peers() {
     let mut cluster = ProcessCluster::start_on_disk(3, &["--shards=1"]).await;
-    write(&cluster, 2, "k", "kept").await;
+    write(&cluster, 2, "early", "intact").await;
+    for _ in 0..2 {
+        write(&cluster, 2, "k", "kept").await;
+    }
     cluster.stop(2).await;
     let log = fs::read_dir(cluster.directory(2).join("log")).expect("a log");
     let segment = log
@@ -74,13 +77,19 @@ async fn damaged_node_is_rebuilt_from_its_peers() {
         .min()
         .expect("a segment");
     let mut bytes = fs::read(&segment).expect("readable");
-    let value = bytes.windows(4).position(|bytes| bytes == b"kept");
+    let value = bytes.windows(4).rposition(|bytes| bytes == b"kept");
     bytes[value.expect("the write")..].fill(0);
     fs::write(&segment, bytes).expect("writable");
 
     let directory = cluster.directory(2);
     let message = refusal(&["salvage", directory.to_str().expect("UTF-8")]).await;
     assert!(message.contains("belongs to a cluster node"), "{message}");
+    let output = directory.with_file_name("kept");
+    let paths = [&directory, &output].map(|path| path.to_str().expect("UTF-8"));
+    let message = refusal(&["export", paths[0], paths[1]]).await;
+    assert!(message.contains("may be missing"), "{message}");
+    let lines = fs::read_to_string(output.join("shard-0-epoch-1.jsonl")).expect("an export");
+    assert!(lines.contains("intact"), "{lines}");
     let message = refusal(&cluster.flags(2)).await;
     assert!(message.contains("log is missing"), "{message}");
     follow_advice(&message);
@@ -133,10 +142,12 @@ async fn checkpoint_is_exported_and_starts_no_server() {
         .ttl(hour)
         .await
         .expect("written");
+    let brief = Duration::from_secs(1);
+    client.put("code", "1").ttl(brief).await.expect("written");
     let folder = tempfile::tempdir().expect("a folder");
     let (directory, output) = (cluster.directory(0), folder.path().join("kept"));
     let paths = [&directory, &output].map(|path| path.to_str().expect("UTF-8"));
-    let export = ["export", paths[0], paths[1]];
+    let export = ["export", "--all", paths[0], paths[1]];
     assert!(refusal(&export).await.contains("in use"));
 
     cluster.kill(0);
@@ -144,6 +155,13 @@ async fn checkpoint_is_exported_and_starts_no_server() {
     marked.expect("a data directory").expect("written");
     let message = refusal(&cluster.flags(0)).await;
     assert!(message.contains("`trandb-server export`"), "{message}");
+    // No recovery has left this checkpoint.
+    assert!(
+        refusal(&["export", paths[0], paths[1]])
+            .await
+            .contains("--all")
+    );
+    tokio::time::sleep(brief).await;
     assert_eq!(run_to_exit(&export, &[]).await.code, Some(0));
     assert!(refusal(&export).await.contains("exists"));
 

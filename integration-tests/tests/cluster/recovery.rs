@@ -172,7 +172,7 @@ async fn node_that_missed_two_recoveries_joins_empty() {
     assert_eq!(read(&cluster, 1, "k").await, (200, "epoch 3".to_owned()));
     let output = cluster.directory(1).with_file_name("kept");
     let paths = [&path, &output].map(|path| path.to_str().expect("UTF-8"));
-    let export = run_to_exit(&["export", paths[0], paths[1]], &[]).await;
+    let export = run_to_exit(&["export", "--all", paths[0], paths[1]], &[]).await;
     assert_eq!(export.code, Some(0));
     let lines = fs::read_to_string(output.join("shard-0-epoch-1.jsonl")).expect("an export");
     assert!(lines.contains("\"first\""), "{lines}");

@@ -127,8 +127,8 @@ async fn results_and_errors_keep_the_places_of_the_request() {
 async fn deletion_of_too_many_bytes_of_keys_is_refused() {
     let server = server_with((0..1000).map(|number| format!("p{number:01000}"))).await;
     let deletes = |count| json!({"writes": vec![json!({"op": "delete", "prefix": "p"}); count]});
-    assert_eq!(commit(&server, &deletes(16)).await.0, 413);
-    assert_eq!(commit(&server, &deletes(15)).await.1["deleted"][0], 1000);
+    assert_eq!(commit(&server, &deletes(2)).await.0, 413);
+    assert_eq!(commit(&server, &deletes(1)).await.1["deleted"][0], 1000);
 }
 
 #[tokio::test(start_paused = true)]

@@ -114,14 +114,18 @@ pub enum Command {
     /// In a container, the command finds the address of the container's server by itself. Outside a container, or if
     /// --listen is given, the command checks the listen address.
     Healthcheck,
-    /// Write the keys in a checkpoint, or in the data directory of a stopped node, to files for `trandb import`
+    /// Write the keys in a checkpoint, or in the data directory of a stopped server, to files for `trandb import`
     ///
-    /// Each replica of a shard gets one file. The command needs no other node, and contacts none.
+    /// Each replica of a shard gets one file. Of a damaged directory the command writes what is intact, names what is
+    /// missing, and fails. It needs no other node, and contacts none.
     Export {
         /// The checkpoint or the data directory
         directory: std::path::PathBuf,
         /// The folder for the files; no file is replaced
         output: std::path::PathBuf,
+        /// Also write the keys of a checkpoint that its cluster has had, and may have deleted since
+        #[arg(long)]
+        all: bool,
     },
     /// Keep what is left in the damaged data directory of a single server, so that the server starts again
     ///

@@ -15,7 +15,7 @@
 //! | 12 | all of release `11a1cf2f` |
 //! | 13 | all of release `7c92d88c`: the cluster's epoch, timelines, claims, annotations, and more in health reports |
 //! | 14 | all of release `0156cf43`: successors, addresses that a copy has left behind, numbered processes, checkpoints in health reports, and `WriteOnce` |
-//! | 15 | the refusal of a name whose node still runs, `UnsettledClaims`, marks, `LockWithoutLog`, and estimates of the time |
+//! | 15 | the refusal of a name whose node still runs, `UnsettledClaims`, marks, `LockWithoutLog`, `BoundedDeletion`, and estimates of the time |
 //!
 //! The requests for a node's traffic and for a recovery's report are sent at every version. An earlier release merely
 //! refuses them.
@@ -79,6 +79,9 @@ pub const UNSETTLED_CLAIMS: ProtocolVersion = ProtocolVersion(15);
 /// The first version with [`Query::Mark`](trandb_engine::Query::Mark) and
 /// [`ViewStep::LockWithoutLog`](trandb_engine::ViewStep::LockWithoutLog).
 pub const MARKS: ProtocolVersion = ProtocolVersion(15);
+
+/// The first version with [`Annotation::BoundedDeletion`](trandb_engine::Annotation::BoundedDeletion).
+pub const BOUNDED_DELETIONS: ProtocolVersion = ProtocolVersion(15);
 
 /// The first version in which times to live count the time in which all nodes were down.
 pub const DOWNTIME: ProtocolVersion = ProtocolVersion(15);

@@ -95,6 +95,10 @@ pub struct Shard {
     command_stamp: Stamp,
     /// The note of that command.
     command_note: Option<OutcomeNote>,
+    /// Whether that command has [`Annotation::BoundedDeletion`].
+    bounds_deletion: bool,
+    /// Whether nobody reads its reply.
+    is_unobserved: bool,
     /// An upper bound of the counters of all removed values, and of those that `retimed` has dropped. Replicas may have
     /// different bounds.
     newest_removed: u64,
@@ -167,6 +171,8 @@ impl Shard {
             copy: None,
             command_stamp: Stamp::default(),
             command_note: None,
+            bounds_deletion: false,
+            is_unobserved: false,
             newest_removed: 0,
             retimed: VecDeque::new(),
             recent: RecentChanges::default(),
@@ -407,7 +413,9 @@ impl Shard {
             }
             Command::Split(step) => self.split_step(step),
             Command::Accounted(room, command) => self.apply_accounted(*room, command, Self::apply),
-            Command::Annotated(annotations, command) => self.apply_annotated(annotations, command),
+            Command::Annotated(annotations, command) => {
+                self.apply_annotated(annotations, command, Self::apply)
+            }
             Command::Noted(note, command) => self.apply_noted(note, command),
         }
     }
@@ -419,16 +427,32 @@ impl Shard {
         reply
     }
 
-    fn apply_annotated(&mut self, annotations: &[Annotation], command: &Command) -> Reply {
+    fn apply_annotated(
+        &mut self,
+        annotations: &[Annotation],
+        command: &Command,
+        apply: impl FnOnce(&mut Self, &Command) -> Reply,
+    ) -> Reply {
         for annotation in annotations {
             match *annotation {
                 Annotation::Room(room) => self.outcomes.room = Some(room),
                 Annotation::Stamp(stamp) => self.command_stamp = stamp,
                 Annotation::Steady(time) => self.advance_steady_time(time),
+                Annotation::BoundedDeletion => self.bounds_deletion = true,
             }
         }
-        let reply = self.apply(command);
+        let reply = apply(self, command);
         (self.outcomes.room, self.command_stamp) = (None, Stamp::default());
+        self.bounds_deletion = false;
+        reply
+    }
+
+    /// Runs `apply` for a command whose reply nobody reads, as at a follower or in a replay. The reply then lacks the rows
+    /// of large ranges. The new state is the same.
+    pub fn unobserved<R>(&mut self, apply: impl FnOnce(&mut Self) -> R) -> R {
+        self.is_unobserved = true;
+        let reply = apply(self);
+        self.is_unobserved = false;
         reply
     }
 
@@ -498,6 +522,9 @@ impl Shard {
             }
             Command::Accounted(room, command) => {
                 self.apply_accounted(*room, command, Self::apply_without_outcome)
+            }
+            Command::Annotated(annotations, command) => {
+                self.apply_annotated(annotations, command, Self::apply_without_outcome)
             }
             _ => self.apply(command),
         }

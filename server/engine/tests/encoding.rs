@@ -115,6 +115,7 @@ fn annotations_have_the_effect_of_their_wrappers() {
                 Annotation::Room(room) => Command::Accounted(room, Box::new(command)),
                 Annotation::Stamp(stamp) => Command::Stamped(stamp, Box::new(command)),
                 Annotation::Steady(time) => Command::Steady(time, Box::new(command)),
+                Annotation::BoundedDeletion => unreachable!("it has no wrapper"),
             });
             assert_eq!(one.time(), other.time());
             assert_eq!(annotated.apply(&one), wrapped.apply(&other));

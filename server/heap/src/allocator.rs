@@ -17,19 +17,22 @@ mod calls {
     const M_TRIM_THRESHOLD: c_int = -1;
     const M_MMAP_THRESHOLD: c_int = -3;
 
-    /// The initial value of both thresholds, in bytes. glibc raises them up to 64 MiB unless they are set.
-    const THRESHOLD_BYTES: c_int = 128 << 10;
+    /// The least and the greatest value of both thresholds, in bytes. glibc raises them by itself unless they are set.
+    const THRESHOLD_BYTES_MIN: c_int = 128 << 10;
+    const THRESHOLD_BYTES_MAX: c_int = 32 << 20;
 
     /// Releases the free pages of all arenas.
     pub(crate) fn trim() {
         malloc_trim(0);
     }
 
-    /// From now on, releases large allocations as soon as they are freed. That is slower. But a trim cannot release the
-    /// end of a thread's arena, which these thresholds bound.
-    pub(crate) fn release_at_once() {
-        mallopt(M_MMAP_THRESHOLD, THRESHOLD_BYTES);
-        mallopt(M_TRIM_THRESHOLD, THRESHOLD_BYTES);
+    /// From now on, releases an allocation or the end of an arena as soon as about `bytes` are freed. That is slower. But
+    /// a trim cannot release the end of a thread's arena.
+    pub(crate) fn release_from(bytes: u64) {
+        let bytes = c_int::try_from(bytes).unwrap_or(c_int::MAX);
+        let bytes = bytes.clamp(THRESHOLD_BYTES_MIN, THRESHOLD_BYTES_MAX);
+        mallopt(M_MMAP_THRESHOLD, bytes);
+        mallopt(M_TRIM_THRESHOLD, bytes);
     }
 }
 
@@ -37,7 +40,7 @@ mod calls {
 mod calls {
     pub(crate) fn trim() {}
 
-    pub(crate) fn release_at_once() {}
+    pub(crate) fn release_from(_: u64) {}
 }
 
-pub(crate) use calls::{release_at_once, trim};
+pub(crate) use calls::{release_from, trim};

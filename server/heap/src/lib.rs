@@ -12,6 +12,12 @@ mod monitor;
 
 pub use monitor::Marks;
 
+/// The ends of all arenas together may keep this fraction of the ceiling.
+const KEPT_DIVISOR: u64 = 64;
+
+/// The threads beside the workers, above all those of the disk.
+const OTHER_THREADS: u64 = 8;
+
 /// Returns the lowest memory limit of this process's control group and its ancestors, in bytes.
 pub fn group_limit() -> Option<u64> {
     cgroup::limited_groups()
@@ -27,12 +33,17 @@ pub fn can_measure() -> bool {
 }
 
 /// Starts a thread that passes the memory in use to `record`, and trims the heap. The thread measures more often near
-/// the ceiling.
+/// the ceiling. The process has this many worker `threads`.
 ///
 /// # Errors
 ///
 /// Fails if the thread cannot be started.
-pub fn monitor(marks: Marks, record: impl Fn(u64) + Send + 'static) -> std::io::Result<()> {
+pub fn monitor(
+    marks: Marks,
+    threads: usize,
+    record: impl Fn(u64) + Send + 'static,
+) -> std::io::Result<()> {
+    allocator::release_from(marks.ceiling / KEPT_DIVISOR / (threads as u64 + OTHER_THREADS));
     let monitor = monitor::Monitor::new(marks, cgroup::limited_groups());
     let thread = std::thread::Builder::new().name("heap".into());
     thread.spawn(move || monitor.run(&record)).map(drop)

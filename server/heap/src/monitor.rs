@@ -80,7 +80,7 @@ impl Monitor {
                 record(used);
             }
             if used >= self.marks.shortage - self.marks.shortage / 4 {
-                allocator::release_at_once();
+                allocator::release_from(0);
             }
             let start = Instant::now();
             allocator::trim();

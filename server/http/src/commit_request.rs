@@ -106,8 +106,11 @@ pub fn parse_body(
         // One UTF-8 check of the whole body is faster than one per string.
         Format::Json => json::decode_utf8(bytes)
             .map_err(|reason| malformed(reason.to_owned()))
-            .and_then(|text| {
-                serde_json::from_str(text).map_err(|error| malformed(error.to_string()))
+            .and_then(|text| match json::misplaced_long_string(text) {
+                Some(at) => Err(malformed(format!(
+                    "the string at byte {at} is too long for anything but a `value` or a `text`"
+                ))),
+                None => serde_json::from_str(text).map_err(|error| malformed(error.to_string())),
             })?,
         Format::Cbor => parse_cbor(bytes).map_err(malformed)?,
     };

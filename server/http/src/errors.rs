@@ -185,8 +185,9 @@ pub fn conflict(detail: &str, failed: Vec<FailedCheck>) -> Rejection {
 /// The problem of a range, at `place` in its transaction, that has too many keys.
 pub(crate) fn too_many_keys(place: Option<Place>) -> Problem {
     let detail = format!(
-        "A range that a transaction reads or deletes may have at most {RANGE_KEYS_MAX} keys. This request changed \
-         nothing. Read it in pages with `limit`, or delete it in steps with DELETE /keys."
+        "A range that a transaction reads may have at most {RANGE_KEYS_MAX} keys. Its deleted ranges may have as many \
+         together, of at most 1 MiB. This request changed nothing. Read in pages with `limit`, or delete in steps \
+         with DELETE /keys."
     );
     Problem {
         at: place.map(|place| place.to_string()),

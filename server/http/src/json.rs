@@ -3,8 +3,7 @@
 use std::{str, time::Duration};
 
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
-use trandb_common::{ErrorCode, Ttl};
+use trandb_common::{ErrorCode, Ttl, limits::SMALL_BODY_BYTES_MAX};
 
 use crate::rejection::Rejection;
 
@@ -13,11 +12,12 @@ pub fn options<T: Default + DeserializeOwned>(body: &[u8], example: &str) -> Res
     if body.trim_ascii().is_empty() {
         return Ok(T::default());
     }
-    let parse = |text| {
+    let parse = |text: &str| {
         // A struct would also accept the list of its fields.
-        let object: Map<String, Value> =
-            serde_json::from_str(text).map_err(|error| error.to_string())?;
-        serde_json::from_value(object.into()).map_err(|error| error.to_string())
+        if !text.trim_start().starts_with('{') {
+            return Err("it is no object".to_owned());
+        }
+        serde_json::from_str(text).map_err(|error| error.to_string())
     };
     decode_utf8(body)
         .map_err(str::to_owned)
@@ -59,6 +59,38 @@ pub fn decode_utf8(body: &[u8]) -> Result<&str, &'static str> {
     str::from_utf8(body).map_err(|_| "it is not UTF-8")
 }
 
+/// Returns the offset of a long string that is neither a `value` nor a `text`. The parser's error would quote all of it,
+/// at up to twelve times its size.
+pub(crate) fn misplaced_long_string(body: &str) -> Option<usize> {
+    if body.len() <= 4 * SMALL_BODY_BYTES_MAX {
+        return None;
+    }
+    let is_escaped = |at: usize| {
+        body[..at]
+            .bytes()
+            .rev()
+            .take_while(|it| *it == b'\\')
+            .count()
+            % 2
+            == 1
+    };
+    let mut quotes = body
+        .match_indices('"')
+        .map(|(at, _)| at)
+        .filter(|at| !is_escaped(*at));
+    let mut previous = "";
+    loop {
+        let (begin, end) = (quotes.next()?, quotes.next()?);
+        if end - begin > SMALL_BODY_BYTES_MAX {
+            let is_field = body[..begin].trim_ascii_end().ends_with(':');
+            if !(is_field && matches!(previous, "value" | "text")) {
+                return Some(begin);
+            }
+        }
+        previous = &body[begin + 1..end];
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,6 +107,20 @@ mod tests {
             decode_utf8("\u{feff}\u{feff}{}".as_bytes()),
             Ok("\u{feff}{}")
         );
+    }
+
+    #[test]
+    fn only_values_may_be_long_strings() {
+        let long = r#"\"\\"#.repeat(SMALL_BODY_BYTES_MAX);
+        for (before, offset) in [
+            (r#"{"text" : "#, None),
+            (r#"{"key":"\\","value":"#, None),
+            (r#"{"key":"#, Some(7)),
+            (r#"["text","#, Some(8)),
+        ] {
+            let body = format!(r#"{before}"{long}"}}"#);
+            assert_eq!(misplaced_long_string(&body), offset, "{before}");
+        }
     }
 
     #[test]

@@ -9,6 +9,9 @@ use trandb_common::{ErrorCode, InvalidKey, SnapshotId, limits::KEY_BYTES_MAX, pa
 
 use super::rejection::Rejection;
 
+/// The most parameters of a query. It exceeds the most keys of a read, which has a better message.
+const PAIRS_MAX: usize = 2_000;
+
 /// Parses the parameters in their order. Each has the index of its name in `names` and its value.
 ///
 /// # Errors
@@ -29,6 +32,11 @@ pub fn pairs<'a, const N: usize>(
             decode(value).map_err(|error| invalid_value(name, error))?,
         ))
     };
+    if pairs.clone().count() > PAIRS_MAX {
+        return Err(invalid_query(format!(
+            "A query has at most {PAIRS_MAX} parameters."
+        )));
+    }
     pairs.map(read).collect()
 }
 

@@ -18,7 +18,7 @@ use tokio::{
 };
 use trandb_common::{
     ErrorCode, Problem, Value,
-    limits::{TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
+    limits::{SMALL_BODY_BYTES_MAX, TRANSACTION_BODY_BYTES_MAX, VALUE_BYTES_MAX},
 };
 use trandb_security::{Admission, Principal, Unfinished};
 use trandb_trace::{Instrument as _, Stage};
@@ -306,7 +306,32 @@ pub async fn read_bytes(
         reserve(&mut permit, &chunk)?;
         bytes.extend_from_slice(&chunk);
     }
+    // The booking counts no spare capacity.
+    bytes.shrink_to_fit();
     Ok((bytes, permit))
+}
+
+/// Reads a body with options or with one integer, like [`read_bytes`].
+pub async fn read_small(
+    body: &mut impl RequestBody,
+    in_flight: &Arc<InFlightBytes>,
+    timeout: Duration,
+) -> Result<(Vec<u8>, Permit), Rejection> {
+    let too_large = |actual| {
+        let detail = format!(
+            "The body of this request may have at most {SMALL_BODY_BYTES_MAX} bytes. This request changed nothing."
+        );
+        let problem = Problem::new(ErrorCode::ValueTooLarge, detail);
+        problem.with_limit(SMALL_BODY_BYTES_MAX, actual).into()
+    };
+    read_bytes(
+        body,
+        in_flight,
+        timeout,
+        SMALL_BODY_BYTES_MAX as u64,
+        too_large,
+    )
+    .await
 }
 
 fn reserve(permit: &mut Permit, chunk: &Bytes) -> Result<(), Rejection> {

@@ -19,8 +19,8 @@ use trandb_database::{
     sync::{Instant, LOCK_SPIN_TRIES, RwLockReadGuard, RwLockWriteGuard, timeout_at},
 };
 use trandb_engine::{
-    AttemptId, Command, Layout, LogTime, MemoryUse, NodeRoom, Query, QueryReply, ReadReply, Reply,
-    Shard, ShardId, Stamp,
+    Annotation, AttemptId, Command, Layout, LogTime, MemoryUse, NodeRoom, Query, QueryReply,
+    ReadReply, Reply, Shard, ShardId, Stamp,
 };
 use trandb_storage::{JournalFailed, JournalStats, Position, Reservation};
 use trandb_trace::{Instrument as _, Stage};
@@ -212,6 +212,10 @@ impl LocalShards {
             let (limit, used) = (self.memory.effective_limit(), self.memory.used());
             return Err(ShardError::MemoryFull { limit, used });
         }
+        let bounded = command
+            .deletes_ranges()
+            .then(|| command.clone().annotated([Annotation::BoundedDeletion]));
+        let command = bounded.as_ref().unwrap_or(command);
         let log_end = shard.change_log_end();
         self.follow_time(command, log_end.is_some());
         let stamp = log_end.map(|end| self.clock.stamp_after(end));

@@ -9,8 +9,9 @@ use tokio::time::sleep;
 use trandb_common::limits::VALUE_BYTES_MAX;
 use trandb_database::Shards;
 use trandb_http::{
-    Arrival, HandlerFuture, RequestBody, ResponseBody, rejected, rejection::Rejection,
-    upload::IncomingBody,
+    Arrival, HandlerFuture, RequestBody, ResponseBody, rejected,
+    rejection::Rejection,
+    upload::{self, IncomingBody},
 };
 use trandb_security::{AccessControl, Audience, Principal, challenge::Challenge};
 use trandb_telemetry::{
@@ -149,6 +150,9 @@ impl<S: Shards> App<S> {
             Ok(id) => id,
             Err(rejection) => return rejected(rejection),
         };
+        let Ok(head_booking) = self.inner.in_flight.book_head(&head) else {
+            return rejected(upload::overloaded());
+        };
         let observation = match audience {
             Audience::KeyUsers => {
                 self.inner
@@ -170,6 +174,9 @@ impl<S: Shards> App<S> {
         };
         if let Some(charges) = charges {
             handler = charges.wrap(handler);
+        }
+        if let Some(booking) = head_booking {
+            handler = after(handler, |_| drop(booking));
         }
         if let Some(id) = database_id {
             handler = after(handler, |response| {

@@ -166,8 +166,8 @@ impl<S> Call<S> {
             let detail = format!("This request takes its options in the body, such as {example}.");
             return Err(Rejection::new(ErrorCode::InvalidQuery, detail));
         }
-        let (value, _permit) = self.inner.read_value(&mut body).await?;
-        json::options(value.as_bytes(), example)
+        let (bytes, _permit) = self.inner.read_small(&mut body).await?;
+        json::options(&bytes, example)
     }
 }
 
@@ -396,6 +396,14 @@ impl<S> Inner<S> {
         body: &mut impl RequestBody,
     ) -> impl Future<Output = Result<(Value, Permit), Rejection>> {
         upload::read_value(body, &self.in_flight, self.settings.body_timeout)
+    }
+
+    /// The same for a body with options or with one integer.
+    async fn read_small(
+        &self,
+        body: &mut impl RequestBody,
+    ) -> Result<(Vec<u8>, Permit), Rejection> {
+        upload::read_small(body, &self.in_flight, self.settings.body_timeout).await
     }
 
     fn has_reached(&self, phase: Phase) -> bool {

@@ -59,11 +59,17 @@ async fn write<S: Shards>(
     let (head, mut body) = request.into_parts();
     let options = WriteOptions::parse(&head.headers, principal)?;
     let ttl = headers::ttl(&head.headers)?;
-    let (segment, _) = key_action(head.uri.path()).unwrap_or_default();
+    let (segment, action) = key_action(head.uri.path()).unwrap_or_default();
+    let takes_value = action == "append";
     let Target { key, preconditions } = keys::authorized_target(segment, &head, principal, right)?;
     // It would keep the buffer of the connection alive.
     drop(head);
-    let (body, permit) = inner.read_value(&mut body).await?;
+    let (body, permit) = if takes_value {
+        inner.read_value(&mut body).await?
+    } else {
+        let (bytes, permit) = inner.read_small(&mut body).await?;
+        (Value::copy_from(&bytes)?, permit)
+    };
     let mutation = to_mutation(Operands { key, body, ttl })?;
     keys::write(inner, permit, options, preconditions, mutation).await
 }

@@ -60,7 +60,11 @@ pub fn main() -> ExitCode {
             let of_container = health_check::container_listen_address();
             health_check::check_liveness(of_container.unwrap_or(config.listen))
         }
-        Some(Command::Export { directory, output }) => export(&directory, &output),
+        Some(Command::Export {
+            directory,
+            output,
+            all,
+        }) => export(&directory, &output, all),
         Some(Command::Salvage { directory }) => salvage(&directory),
         None => run(config),
     };
@@ -170,7 +174,8 @@ fn monitor_memory(config: &Config, limits: ByteLimits) -> anyhow::Result<Arc<Cei
         total: ceiling.total(),
     };
     let measured = Arc::clone(&ceiling);
-    trandb_heap::monitor(marks, move |used| measured.record(used))
+    let threads = tokio::runtime::Handle::current().metrics().num_workers();
+    trandb_heap::monitor(marks, threads, move |used| measured.record(used))
         .context("a thread could not be started")?;
     Ok(ceiling)
 }

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use trandb_cluster::ids::GroupId;
+use trandb_engine::Shard;
 use trandb_local::persistence;
 use trandb_storage::{
     DataDir, JournalOptions, Remains, StreamId,
@@ -54,11 +55,14 @@ pub fn salvage(path: &Path) -> anyhow::Result<()> {
         let shards = shards.with_context(|| format!("{name} stays as it is"))?;
         exchange(path, &new, &aside)
             .with_context(|| format!("cannot move the old files into {}", aside.display()))?;
-        let lost = shards.iter().enumerate().filter(|(_, keys)| keys.is_none());
+        let lost = shards
+            .iter()
+            .enumerate()
+            .filter(|(_, shard)| shard.is_none());
         lines.extend(lost.map(|(shard, _)| format!("shard {shard} has lost all its keys")));
         lines.push(format!(
             "{} keys are left, and acknowledged writes may be missing. The old files are in {}. Start the server",
-            shards.iter().flatten().sum::<usize>(),
+            shards.iter().flatten().map(Shard::len).sum::<usize>(),
             aside.display()
         ));
     }

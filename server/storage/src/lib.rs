@@ -6,15 +6,16 @@
 //! owner rebuilds its state from its latest snapshot and the records after it:
 //!
 //! ```no_run
-//! # use trandb_storage::{DataDir, Journal, JournalOptions, StreamId};
+//! # use trandb_storage::{DataDir, Journal, JournalOptions, ReplayStep, StreamId};
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let directory = DataDir::open("data")?;
 //! let (journal, mut replay) = Journal::open(&directory, JournalOptions::default())?;
-//! for stream in replay.snapshots() {
-//!     let mut snapshot = replay.open_snapshot(stream)?;
-//!     while let Some(chunk) = snapshot.next_chunk()? { /* load it */ }
+//! while let Some(step) = replay.next_step()? {
+//!     match step {
+//!         ReplayStep::Snapshots(streams) => { /* load each by `replay.open_snapshot` */ }
+//!         ReplayStep::Record(record) => { /* apply it to `record.stream` */ }
+//!     }
 //! }
-//! while let Some(record) = replay.next_record()? { /* apply it to `record.stream` */ }
 //! drop(replay);
 //!
 //! let position = journal.append(StreamId(1), b"a command");
@@ -43,6 +44,6 @@ pub use error::{DiskFull, JournalFailed, OpenError, SnapshotError};
 pub use ids::{Position, StreamId};
 pub use journal::{
     Checkpoint, DiskState, Fsync, Journal, JournalDriver, JournalOptions, JournalReplay,
-    JournalStats, Record, Remains, Reservation, SnapshotWriter,
+    JournalStats, Record, Remains, ReplayStep, Reservation, SnapshotWriter,
 };
 pub use snapshot::SnapshotReader;

@@ -80,7 +80,7 @@ pub enum MirrorError {
     /// A promotion has begun or is complete.
     #[error(
         "the target is promoted, so it is no mirror any more. If the promotion is unfinished, only some keys expire until \
-         `trandb mirror promote` completes it"
+         `trandb mirror promote` completes it. To make it a mirror again, run `trandb mirror` with --start-over"
     )]
     Promoted,
     /// The database has no state.

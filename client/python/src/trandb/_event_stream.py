@@ -3,7 +3,7 @@
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ._clock import now
 from ._endpoints import Endpoint
@@ -18,7 +18,7 @@ _MISSED_HEARTBEATS_MAX = 3
 @dataclass(slots=True)
 class Message:
     name: bytes = b""
-    data: bytes = b""
+    data: bytearray = field(default_factory=bytearray)
     id: str | None = None
 
 

@@ -109,7 +109,7 @@ class TransactionWrites(ABC):
         self._buffer(Write.delete(key))
 
     def delete_range(self, keys: Range | str) -> None:
-        """Deletes the up to 10,000 keys that the range has at the commit."""
+        """Deletes the keys that the range has at the commit: up to 10,000 in all ranges, with 1 MiB of names."""
         self._buffer(Write.delete_range(keys))
 
     def add(self, key: str, amount: int = 1, *, ttl: Seconds | None = None, session: HasId | str | None = None) -> None:

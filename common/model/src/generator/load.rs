@@ -5,12 +5,18 @@
 use bytes::Bytes;
 
 use super::{Choices, Chore, Feature, Generator, Load, Program, Style, calls::draw_kind};
-use crate::api::{Call, Key, Range, Transaction, Ttl, Update, Write};
+use crate::api::{Call, Key, Page, Range, Read, Transaction, Ttl, Update, Write};
 
-const CHORES: [Chore; 8] = {
-    use Chore::{Append, Delete, Put, Renew};
-    [Put, Put, Put, Renew, Renew, Renew, Append, Delete]
+const CHORES: [Chore; 10] = {
+    use Chore::{Append, Clear, Delete, Put, Renew, Scan};
+    [
+        Put, Put, Put, Renew, Renew, Renew, Append, Delete, Clear, Scan,
+    ]
 };
+
+/// The ranges of a chore, and the keys of each. The last ones are the limits.
+const RANGES: [usize; 3] = [1, 4, 16];
+const RANGE_KEYS: [usize; 4] = [60, 600, 2_500, 10_000];
 
 /// With its checks and reads, a transaction of the greatest width has just the most operations that are legal.
 const WIDTHS: [usize; 6] = [1, 1, 1, 10, 100, 680];
@@ -80,12 +86,14 @@ impl Program {
 }
 
 impl Load {
-    fn key(&self, number: usize) -> Key {
+    /// The key with this number.
+    pub fn key(&self, number: usize) -> Key {
         let key = format!("{}{number:08}", self.prefix);
         format!("{key:k<0$}", self.key_bytes)
     }
 
-    pub(super) fn value(&self) -> Bytes {
+    /// The value of each key.
+    pub fn value(&self) -> Bytes {
         static LETTERS: std::sync::LazyLock<Vec<u8>> =
             std::sync::LazyLock::new(|| vec![b'v'; 4 << 20]);
         Bytes::from_static(&LETTERS[..self.value_bytes])
@@ -97,6 +105,9 @@ impl Generator {
     pub(super) fn chore(&mut self) -> Option<Call> {
         let load = self.program.load.as_ref()?;
         let (chore, value) = (load.chore?, load.value());
+        if matches!(chore, Chore::Clear | Chore::Scan) {
+            return self.chore_on_ranges(chore).map(Call::Commit);
+        }
         let ttl = Ttl {
             seconds: 900,
             is_held: false,
@@ -105,7 +116,7 @@ impl Generator {
             Chore::Put => Write::Put(key, value.clone(), None, None),
             Chore::Renew => Write::SetTtl(key, Some(ttl)),
             Chore::Append => Write::Update(key, Update::Append(value.clone()), None, None),
-            Chore::Delete => Write::Delete(key),
+            Chore::Delete | Chore::Clear | Chore::Scan => Write::Delete(key),
         };
         let transaction = Transaction {
             writes: self.keys_of_load(10)?.into_iter().map(write).collect(),
@@ -116,6 +127,39 @@ impl Generator {
             1 => Call::Write(transaction),
             _ => Call::Commit(transaction),
         })
+    }
+
+    /// A transaction on adjacent ranges of the load.
+    fn chore_on_ranges(&mut self, chore: Chore) -> Option<Transaction> {
+        let load = self.program.load.clone()?;
+        let (count, keys) = (*self.choices.pick(&RANGES), *self.choices.pick(&RANGE_KEYS));
+        let first = self
+            .choices
+            .below(load.keys.saturating_sub(count * keys) + 1);
+        let ranges = (0..count).map(|index| Range {
+            start: Some(load.key(first + index * keys)),
+            end: Some(load.key(first + (index + 1) * keys)),
+            ..Range::prefix(&load.prefix)
+        });
+        let mut transaction = Transaction {
+            id: self.id(),
+            ..Transaction::default()
+        };
+        if chore == Chore::Clear {
+            transaction.writes.extend(ranges.map(Write::DeleteRange));
+        } else {
+            let (limit, is_reverse) = (self.choices.one_in(2).then_some(keys), false);
+            let read = |range| {
+                Read::Page(Page {
+                    range,
+                    limit,
+                    is_reverse,
+                })
+            };
+            transaction.reads.extend(ranges.map(read));
+            transaction.writes.push(Write::Delete(load.key(load.keys)));
+        }
+        Some(transaction)
     }
 
     /// Up to `most` keys for one read.

@@ -131,6 +131,10 @@ pub enum Chore {
     Append,
     /// It deletes keys.
     Delete,
+    /// It deletes ranges.
+    Clear,
+    /// It reads ranges, in a transaction that writes.
+    Scan,
 }
 
 impl Program {

@@ -21,20 +21,21 @@ fn whole_reads(transaction: &Transaction) -> impl Iterator<Item = Range> {
     })
 }
 
-/// The ranges whose keys are limited.
-fn whole_ranges(transaction: &Transaction) -> impl Iterator<Item = Range> {
-    let deleted = transaction.writes.iter().filter_map(|write| match write {
-        Write::DeleteRange(range) => Some(range.clone()),
-        _ => None,
+/// The numbers of keys that are limited: that of each whole read, and that of all deleted ranges together.
+fn limited_counts(transaction: &Transaction, count: impl Fn(&Range) -> usize) -> Vec<usize> {
+    let deleted = transaction.writes.iter().map(|write| match write {
+        Write::DeleteRange(range) => count(range),
+        _ => 0,
     });
-    whole_reads(transaction).chain(deleted)
+    let reads = whole_reads(transaction).map(|range| count(&range));
+    reads.chain([deleted.sum()]).collect()
 }
 
 impl Store {
     /// Whether the transaction certainly exceeds a limit.
     pub(super) fn is_too_large(&self, transaction: &Transaction, now: Now) -> bool {
         let rows = |range| Vec::from_iter(self.range(&range).filter(|(_, it)| !it.may_be_due(now)));
-        let keys = || whole_ranges(transaction).map(|range| rows(range).len());
+        let keys = || limited_counts(transaction, |range| rows(range.clone()).len()).into_iter();
         let bytes = || whole_reads(transaction).flat_map(rows).map(row_bytes);
         let limits = self.limits;
         (limits.range_keys).is_some_and(|most| keys().any(|count| count > most))
@@ -44,7 +45,7 @@ impl Store {
     /// Whether the server may find the transaction too large, if it also sees `restless` keys of other moments. Each
     /// shard may fill a page by itself, so a page counts with all keys of its range.
     pub(crate) fn may_be_too_large(&self, transaction: &Transaction, restless: usize) -> bool {
-        let mut keys = whole_ranges(transaction).map(|range| self.range(&range).count() + restless);
+        let keys = limited_counts(transaction, |range| self.range(range).count() + restless);
         let of_range = |range: &Range| {
             self.range(range).map(row_bytes).sum::<usize>() + restless * ROW_BYTES_MAX
         };
@@ -59,7 +60,7 @@ impl Store {
         });
         let bytes: usize = reads.chain(writes).sum();
         let limits = self.limits;
-        (limits.range_keys).is_some_and(|most| keys.any(|count| count > most))
+        (limits.range_keys).is_some_and(|most| keys.iter().any(|count| *count > most))
             || limits.read_bytes.is_some_and(|most| bytes > most)
     }
 }

@@ -66,6 +66,16 @@ fn only_replace_undoes_a_newer_write() {
 }
 
 #[test]
+fn repair_revives_no_expired_key() {
+    let shell = Shell::with(["p/stays"]);
+    shell.ok("put p/code 1 --ttl 1s");
+    let backup = backup_of(&shell);
+    shell.ok("delete p/stays");
+    std::thread::sleep(std::time::Duration::from_millis(1_100));
+    assert_eq!(repair(&shell, &backup, "p/"), Ok([1, 0, 0, 0, 0]));
+}
+
+#[test]
 fn repair_compares_every_page_and_writes_every_transaction() {
     let keys = (0..RANGE_KEYS_MAX).map(|number| format!("p/{number:05}"));
     let shell = Shell::with(keys.chain((0..1_100).map(|number| format!("p/lost/{number}"))));

@@ -34,14 +34,16 @@ impl ClusterMap {
 
     /// Whether `shard` is known to have all committed writes of a log that ends at `last` in `epoch`.
     pub(crate) fn has_continued(&self, shard: ShardId, epoch: Epoch, last: LogPosition) -> bool {
+        let continued = self.continued_log(shard);
+        continued.is_some_and(|(its_epoch, its_last)| its_epoch == epoch && last <= its_last)
+    }
+
+    /// The epoch and the end of the log that the present epoch of `shard` has continued.
+    pub(crate) fn continued_log(&self, shard: ShardId) -> Option<(Epoch, LogPosition)> {
         // A log from before a split may have the last copy of an emptied child's keys.
-        let log = self.survivor_logs.get(&shard);
-        log.filter(|_| !self.has_emptied_shard())
-            .is_some_and(|log| {
-                log.continued_in == self.shard_epoch(shard)
-                    && log.epoch == epoch
-                    && last <= log.last
-            })
+        let log = self.survivor_logs.get(&shard)?;
+        (!self.has_emptied_shard() && log.continued_in == self.shard_epoch(shard))
+            .then_some((log.epoch, log.last))
     }
 }
 

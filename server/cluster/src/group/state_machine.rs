@@ -57,6 +57,11 @@ pub trait StateMachine: Sized + Send + Sync + 'static {
     /// Applies a committed command.
     fn apply(&mut self, command: &Self::Command) -> Self::Reply;
 
+    /// The same for a command whose reply nobody awaits.
+    fn apply_unobserved(&mut self, command: &Self::Command) {
+        let _ = self.apply(command);
+    }
+
     /// The approximate size of a command in memory and on the wire, in bytes.
     fn command_bytes(command: &Self::Command) -> usize;
 

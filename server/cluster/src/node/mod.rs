@@ -102,7 +102,9 @@ mod supervision;
 pub mod testing;
 
 pub use config::{Config, InvalidConfig, RecoveryMode};
-pub use disk::{FirstNode, LoadError, StoredNode, StoredReplica, read_replicas};
+pub use disk::{
+    FirstNode, Inheritance, LoadError, StoredNode, StoredReplica, read_replicas, replicas_of,
+};
 pub use health::problems::{NodeProblem, ProblemKind};
 pub use lifecycle::ExitReason;
 pub use messages::request_error::RequestError;

@@ -1,6 +1,6 @@
 //! The deletion of the keys of a session that has ended.
 //!
-//! Requests for the same session share one deletion. In a cluster, large deletions take turns.
+//! Requests for the same session share one deletion. Large deletions take turns, and go in steps.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::{
 };
 use trandb_common::{
     SessionId,
-    limits::{TRANSACTION_BYTES_MAX, TRANSACTION_TIMEOUT_DEFAULT},
+    limits::{DELETED_KEY_BYTES_MAX, SESSION_KEYS_MAX, TRANSACTION_TIMEOUT_DEFAULT},
 };
 use trandb_engine::{
     Check, Layout, Limit, Query, QueryReply, SessionQuery, SessionReply, SessionStep, ShardId,
@@ -29,18 +29,7 @@ const SMALL_SESSION_DIVISOR: u64 = 64;
 /// Longest wait for a release before a shard is asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The keys that one deletion may have in a cluster, in bytes. It may name each key twice, and a larger transaction
-/// may never be replicated within its timeout.
-const DELETION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX / 2;
-
-/// The same on a single server, where a deletion takes about six times as much memory. It fits 1,024 of the longest keys
-/// in each of 16 shards.
-const LOCAL_DELETION_BYTES_MAX: usize = 17 * 1024 * 1024;
-
-/// The size of a key in a deletion beside its own bytes.
-const DELETED_KEY_BYTES: usize = 64;
-
-/// The shards that are asked for the keys of a session at the same time.
+/// The shards that are asked for the keys of a small session at the same time. One shard may have 4 MiB of a large one.
 const KEY_QUERIES_MAX: usize = 16;
 
 /// The keys of a session that one transaction deletes.
@@ -79,8 +68,11 @@ impl<S: Shards> Database<S> {
             .await
             .or(Err(Error::Unknown))?;
         if !*is_deleted {
-            let _turn = self.await_turn(session).await?;
-            self.run_deletion(session).await?;
+            let turn = self.await_turn(session).await?;
+            let keys = turn.as_ref().map_or(0, SemaphorePermit::num_permits);
+            let is_large = keys == Limit::SessionDeletionKeys.get();
+            let queries = if is_large { 1 } else { KEY_QUERIES_MAX };
+            self.run_deletion(session, queries).await?;
             *is_deleted = true;
         }
         Ok(())
@@ -88,9 +80,6 @@ impl<S: Shards> Database<S> {
 
     /// Waits until the keys of a large session fit beside those of the other deletions.
     async fn await_turn(&self, session: SessionId) -> Result<Option<SemaphorePermit<'_>>, Error> {
-        if !self.shards.is_replicated() {
-            return Ok(None);
-        }
         let shards = self
             .shards_of_session(session, self.shards.layout())
             .await?;
@@ -128,11 +117,11 @@ impl<S: Shards> Database<S> {
         }
     }
 
-    async fn run_deletion(&self, session: SessionId) -> Result<(), Error> {
+    async fn run_deletion(&self, session: SessionId, queries: usize) -> Result<(), Error> {
         let mut deadline = Instant::now() + TRANSACTION_TIMEOUT_DEFAULT;
         loop {
             let deletion = in_one_layout(self.shards(), |layout| {
-                self.next_deletion(session, layout, deadline)
+                self.next_deletion(session, (layout, queries), deadline)
             });
             let Deletion { keys, is_last } = deletion.await?;
             let Some(body) = ValidTransaction::deleting(keys) else {
@@ -158,34 +147,27 @@ impl<S: Shards> Database<S> {
         Ok(())
     }
 
-    /// Collects the keys of a session from as many shards as fit into one transaction.
+    /// Collects the keys of a session that fit into one transaction, by this many `queries` at a time.
     async fn next_deletion(
         &self,
         session: SessionId,
-        layout: Layout,
+        (layout, queries): (Layout, usize),
         deadline: Instant,
     ) -> Result<Deletion, Error> {
-        let bytes_max = if self.shards.is_replicated() {
-            DELETION_BYTES_MAX
-        } else {
-            LOCAL_DELETION_BYTES_MAX
-        };
-        let queries = stream::iter(self.shards_of_session(session, layout).await?)
-            .map(|shard| self.keys_of(session, shard, deadline));
-        let mut replies = queries.buffered(KEY_QUERIES_MAX);
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let shards = stream::iter(self.shards_of_session(session, layout).await?);
+        let replies = shards.map(|shard| self.keys_of(session, shard, deadline));
+        let (mut replies, mut keys, mut bytes) = (replies.buffered(queries), Vec::new(), 0);
         while let Some(of_shard) = replies.next().await.transpose()? {
-            bytes += of_shard
-                .iter()
-                .map(|check| check.key.as_bytes().len() + DELETED_KEY_BYTES)
-                .sum::<usize>();
-            if bytes > bytes_max {
-                return Ok(Deletion {
-                    keys,
-                    is_last: false,
-                });
+            for check in of_shard {
+                bytes += check.key.as_bytes().len();
+                if keys.len() == SESSION_KEYS_MAX || bytes > DELETED_KEY_BYTES_MAX {
+                    return Ok(Deletion {
+                        keys,
+                        is_last: false,
+                    });
+                }
+                keys.push(check);
             }
-            keys.extend(of_shard);
         }
         Ok(Deletion {
             keys,

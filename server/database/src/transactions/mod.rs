@@ -9,7 +9,7 @@
 //! - `write_once` runs the write of one key under a client's id.
 //! - `size_check` refuses a transaction that is far too large, before it runs.
 //! - `early_refusal` keeps refused transactions from filling the memory with their records.
-//! - `range_locks` estimates the memory of the locks that the deletion of a range takes.
+//! - `deletions` bounds and books the keys of the ranges that a transaction deletes.
 //! - `down_shards` keeps a transaction from locking some shards while another one is down.
 //! - `hot_keys` remembers the keys at which transactions have lately met, for the engine's contention policy.
 //! - `queue_place` gives a request that keeps meeting locks priority by its age.
@@ -24,6 +24,7 @@
 
 mod context;
 mod crash_cleanup;
+mod deletions;
 mod down_shards;
 mod driver;
 mod early_refusal;
@@ -32,7 +33,6 @@ mod optimistic_read;
 mod pending_acks;
 mod pending_forgets;
 mod queue_place;
-mod range_locks;
 mod resolver_task;
 mod services;
 mod size_check;
@@ -71,7 +71,7 @@ use self::{
 };
 use crate::{
     Shards,
-    ceiling::{Pool, SMALL_BOOKING_BYTES, Share},
+    ceiling::{Pool, Share},
     shards::{ShardError, ShardQueries as _, in_one_layout},
     sync::{AtomicU64, Instant},
     task,
@@ -109,7 +109,7 @@ pub enum Error {
     /// had been aborted before.
     Conflict(Vec<FailedCheck>, Vec<FailedPredicate>),
     /// Not committed: a range that is read or deleted has more than
-    /// [`RANGE_KEYS_MAX`](trandb_common::limits::RANGE_KEYS_MAX) keys.
+    /// [`RANGE_KEYS_MAX`](trandb_common::limits::RANGE_KEYS_MAX) keys, or the deleted ranges are too large together.
     TooManyKeys {
         /// The index among the [ranges](trandb_common::predicate::Predicates::ranges).
         range: usize,
@@ -261,16 +261,14 @@ impl<S: Shards> Transactions<S> {
                 .await
                 .flatten();
         }
-        let mut locks = None;
+        let mut room = None;
         if refusal.is_none() && deletes_ranges {
-            let booked = Box::pin(async {
-                let bytes = range_locks::bytes(&*self.shards, &spec.body, now).await;
-                // A small deletion is covered by the booking of its request.
-                (bytes > SMALL_BOOKING_BYTES).then_some(())?;
-                Some(self.deletions.take(bytes).await)
-            });
-            locks = within_half(&mut spec.timeout, booked).await;
-            refusal = locks.is_none().then_some(Input::Timeout);
+            let admitted = Box::pin(self.admit_deletion(&spec.body, now));
+            match within_half(&mut spec.timeout, admitted).await {
+                Some(Ok(booked)) => room = booked,
+                Some(Err(too_large)) => refusal = Some(too_large),
+                None => refusal = Some(Input::Timeout),
+            }
         }
         let sets_values = spec.body.sets_values();
         let transaction = Transaction {
@@ -286,7 +284,7 @@ impl<S: Shards> Transactions<S> {
             Some(read) => Box::pin(self.read((layout, read), transaction, spec.timeout)).await,
             None => self.coordinate(transaction, spec.timeout, refusal).await,
         };
-        drop(locks);
+        drop(room);
         match result {
             // It lacks only the room for its locks, which other transactions are about to release.
             Err(Error::MemoryFull { .. }) if !sets_values => Err(Error::Overloaded),

@@ -15,6 +15,9 @@ pub enum Annotation {
     Stamp(Stamp),
     /// See [`Command::Steady`](crate::Command::Steady).
     Steady(LogTime),
+    /// The deleted ranges of a transaction have [one bound](crate::PartSize::excess_deletion). Without it only each range
+    /// has its own, as the logs of protocol version 14 need.
+    BoundedDeletion,
 }
 
 impl Annotation {
@@ -22,7 +25,7 @@ impl Annotation {
     pub(crate) fn time(self) -> Option<LogTime> {
         match self {
             Self::Stamp(stamp) => Some(stamp.into()),
-            Self::Room(_) | Self::Steady(_) => None,
+            Self::Room(_) | Self::Steady(_) | Self::BoundedDeletion => None,
         }
     }
 }

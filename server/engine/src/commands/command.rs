@@ -377,6 +377,12 @@ impl Command {
         }
     }
 
+    /// Whether the command may delete ranges. A batch is not decoded for that.
+    pub fn deletes_ranges(&self) -> bool {
+        self.extension()
+            .is_some_and(|it| !it.predicates.range_deletes.is_empty())
+    }
+
     /// The command without its stamp and all other wrappers.
     pub fn unstamped(&self) -> &Self {
         match self {

@@ -221,7 +221,7 @@ impl Shard {
         let mut extended = None;
         if let Some(predicates) = predicates {
             let bytes = commit.read_bytes + read_bytes(&reads);
-            if let Err(refusal) = Self::check_range_limits(predicates, part, &sums, bytes) {
+            if let Err(refusal) = self.check_range_limits(predicates, part, &sums, bytes) {
                 return refusal;
             }
             extended = self.effective_part(part, predicates);
@@ -258,7 +258,11 @@ impl Shard {
                 },
                 self.steady_time(),
             );
-            if let Some(others) = extension.and_then(|one| one.results.as_deref()) {
+            // An unobserved command lacks the rows beyond that limit.
+            let read = predicates.map_or(0, |all| range::rows_bytes(all, &ranges));
+            if let Some(others) = extension.and_then(|one| one.results.as_deref())
+                && !Limit::RetainedResultBytes.is_exceeded_by(read)
+            {
                 self.retain_results(commit, others, &reads, &ranges);
             }
         }

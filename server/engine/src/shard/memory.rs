@@ -181,19 +181,26 @@ impl Shard {
 
     /// The keys to which `command` appends.
     pub fn appended_keys(command: &Command) -> impl Iterator<Item = &Key> {
+        Self::appends(command).map(Mutation::key)
+    }
+
+    fn appends(command: &Command) -> impl Iterator<Item = &Mutation> {
         let writes = match command.unstamped() {
             Command::Write(write) => std::slice::from_ref(&write.mutation),
             Command::Prepare(prepare) => &prepare.part.writes,
             Command::Commit(commit) => &commit.part.writes,
             _ => &[],
         };
-        writes.iter().filter(|it| it.is_append()).map(Mutation::key)
+        writes.iter().filter(|it| it.is_append())
     }
 
-    /// The size of the values that the appends of `command` copy, in bytes.
+    /// The size of the values that the appends of `command` build, in bytes.
     pub fn copied_bytes(&self, command: &Command) -> u64 {
-        let entries = Self::appended_keys(command).filter_map(|key| self.entries.get(key));
-        entries.map(|entry| entry.value.len() as u64).sum()
+        let bytes = |append: &Mutation| {
+            let old = self.entries.get(append.key());
+            old.map_or(0, |it| it.value.len()) + append.value().map_or(0, |it| it.len())
+        };
+        Self::appends(command).map(bytes).sum::<usize>() as u64
     }
 
     /// An upper bound of the bytes by which applying `command` increases [`bytes`](Self::bytes).

@@ -89,7 +89,7 @@ impl Shard {
         if let Some(extension) = extension {
             ranges = self.range_parts(extension, self.steady_time());
             let sums: Vec<_> = ranges.iter().map(|range| range.sum).collect();
-            Self::check_range_limits(&extension.predicates, part, &sums, read_bytes(&reads))?;
+            self.check_range_limits(&extension.predicates, part, &sums, read_bytes(&reads))?;
         }
         let vote = Reply::VoteYes {
             reads,
@@ -128,6 +128,7 @@ impl Shard {
             &part.writes,
             first_version,
         );
+        let bytes = prepared_bytes(locked) + predicates.map_or(0, predicate_lock_bytes);
         self.attempts.insert_prepared(Prepared {
             in_doubt: InDoubtAttempt {
                 transaction: prepare.transaction,
@@ -136,9 +137,9 @@ impl Shard {
                 expires: prepare.expires,
             },
             voted_at: self.steady_time(),
-            writes: part.writes.clone(),
+            writes: extended.map_or_else(|| prepare.part.writes.clone(), |it| it.writes),
             first_version,
-            bytes: prepared_bytes(locked) + predicates.map_or(0, predicate_lock_bytes),
+            bytes,
         });
     }
 

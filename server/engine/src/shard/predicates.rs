@@ -19,8 +19,8 @@ use trandb_common::{
 
 use super::Shard;
 use crate::{
-    AttemptId, Extension, FailedPredicate, Limit, LogTime, Mutation, PartSize, RangeObservation,
-    Refusal, Reply, ReplyExtension, TransactionOps, Unsettled, Withheld,
+    AttemptId, Command, Extension, FailedPredicate, Limit, LogTime, Mutation, PartSize,
+    RangeObservation, Refusal, Reply, ReplyExtension, TransactionOps, Unsettled, Withheld,
     store::{entry::Entry, generations::in_order},
     transactions::{
         range::{self, PageShare, RangePart, RangeSum, entry_hash, row_bytes},
@@ -187,6 +187,22 @@ impl Shard {
         size
     }
 
+    /// The memory that `command` takes for the keys of the ranges that it deletes, in bytes.
+    pub fn deletion_work(&self, command: &Command) -> u64 {
+        let is_attempt = matches!(
+            command.unstamped(),
+            Command::Prepare(_) | Command::Commit(_)
+        );
+        let Some(extension) = command.extension().filter(|_| is_attempt) else {
+            return 0;
+        };
+        let mut deletes = Predicates::default();
+        deletes
+            .range_deletes
+            .clone_from(&extension.predicates.range_deletes);
+        self.measure(&[], &deletes, self.clock).deletion_work()
+    }
+
     /// This shard's part of each range, whose keys must be neither due nor locked by a writer.
     pub(super) fn range_parts(&self, extension: &Extension, now: LogTime) -> Vec<RangePart> {
         self.parts_or_outlines(extension, now, None)
@@ -206,7 +222,12 @@ impl Shard {
         };
         let checks = predicates.range_checks.iter();
         let checks = checks.map(|check| without_rows(self.sum_for_check(check)));
-        let mut room = Limit::ReadBytes.get() as u64;
+        let limit = if self.is_unobserved {
+            Limit::RetainedResultBytes
+        } else {
+            Limit::ReadBytes
+        };
+        let mut room = limit.get() as u64;
         let reads = predicates.range_reads.iter().map(|read| {
             let entries = in_order(self.entries_in(&read.range), read.reverse);
             let shards = self.spread_of(&read.range, extension.shards);
@@ -330,6 +351,7 @@ impl Shard {
     /// Checks the limits on the ranges with these `sums`, beside `bytes` of other results. The deleted keys join the
     /// writes of `part`, and must fit into a message between nodes with them.
     pub(super) fn check_range_limits(
+        &self,
         predicates: &Predicates,
         part: &TransactionOps,
         sums: &[RangeSum],
@@ -339,7 +361,8 @@ impl Shard {
         let read = bytes + range::read_bytes(predicates, sums);
         let bytes = written.max(read);
         let refusal = Reply::Refused(Refusal::TooMuchRead { bytes });
-        match range::oversized(predicates, sums) {
+        let excess = || range::excess_deletion(predicates, sums).filter(|_| self.bounds_deletion);
+        match range::oversized(predicates, sums).or_else(excess) {
             Some(index) => Err(refusal.with(ReplyExtension::TooManyKeys(index))),
             None if written > TRANSACTION_BYTES_MAX as u64
                 || Limit::ReadBytes.is_exceeded_by(read) =>
@@ -373,14 +396,18 @@ impl Shard {
     ) -> Option<TransactionOps> {
         let deleted = predicates.range_deletes.iter();
         let deleted = deleted.flat_map(|delete| self.entries_in(&delete.range));
-        let mut keys: BTreeSet<_> = deleted.map(Entry::to_key).collect();
+        let changed: BTreeSet<_> = part.changed().map(Key::as_bytes).collect();
+        let mut keys: Vec<_> = deleted.map(|entry| entry.key).collect();
         keys.first()?;
-        for key in part.changed() {
-            keys.remove(key);
-        }
+        keys.sort_unstable();
+        keys.dedup();
+        keys.retain(|key| !changed.contains(key));
         let mut extended = part.clone();
-        let deletes = keys.into_iter().map(|key| Mutation::Delete { key });
-        extended.writes.extend(deletes);
+        extended.writes.reserve_exact(keys.len());
+        let keys = keys.into_iter().map(Entry::key_of);
+        extended
+            .writes
+            .extend(keys.map(|key| Mutation::Delete { key }));
         Some(extended)
     }
 

@@ -122,7 +122,12 @@ impl<'a> Entry<'a> {
     }
 
     pub(crate) fn to_key(self) -> Key {
-        let key = str::from_utf8(self.key)
+        Self::key_of(self.key)
+    }
+
+    /// Converts the key of an entry.
+    pub(crate) fn key_of(stored: &[u8]) -> Key {
+        let key = str::from_utf8(stored)
             .ok()
             .and_then(|text| Key::new(text).ok());
         key.expect("a stored key is valid")

@@ -21,7 +21,7 @@ use trandb_common::{
 };
 use twox_hash::XxHash3_128;
 
-use crate::{FailedPredicate, Limit, VersionedValue, limits::ITEM_BYTES};
+use crate::{FailedPredicate, Limit, PartSize, VersionedValue, limits::ITEM_BYTES};
 
 /// The figures of a range, in one shard or several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -230,6 +230,23 @@ pub(crate) fn oversized(predicates: &Predicates, sums: &[RangeSum]) -> Option<us
     let is_oversized = |sum: &RangeSum| Limit::RangeKeys.is_exceeded_by(sum.count);
     let mut whole = whole_ranges(predicates).map(|range| range.index);
     whole.find(|index| sums.get(*index).is_some_and(is_oversized))
+}
+
+/// The index of the range with which the deletions exceed [their common bound](PartSize::excess_deletion).
+pub(crate) fn excess_deletion(predicates: &Predicates, sums: &[RangeSum]) -> Option<usize> {
+    let others = predicates.range_checks.len() + predicates.range_reads.len();
+    let size = PartSize {
+        bytes: deleted_bytes(predicates, sums),
+        keys: sums.iter().skip(others).map(|sum| sum.count).collect(),
+    };
+    Some(others + size.excess_deletion()?)
+}
+
+/// The size of the rows in the `parts` of one shard, in bytes.
+pub(crate) fn rows_bytes(predicates: &Predicates, parts: &[RangePart]) -> u64 {
+    let reads = parts.iter().skip(predicates.range_checks.len());
+    let reads = reads.take(predicates.range_reads.len());
+    reads.map(|part| part.sum.bytes).sum()
 }
 
 /// An upper bound of the size of all pages that result from these sums, in bytes.

@@ -3,7 +3,8 @@
 use trandb_common::{
     Key, KeyRange, Value,
     limits::{
-        RANGE_KEYS_MAX, RETAINED_RESULT_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
+        DELETED_KEY_BYTES_MAX, RANGE_KEYS_MAX, RETAINED_RESULT_BYTES_MAX,
+        TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
     },
     predicate::{Predicates, RangeCheck, RangeRead, RangeTest},
 };
@@ -231,6 +232,45 @@ fn results_are_retained_up_to_64_kib() {
     assert!(!repeats_results(&mut World::new(2), "x@0=1 k@1", most + 1));
     assert!(!repeats_results(&mut World::new(2), "x@0=1 k@1", 2 * most));
     assert!(!repeats_results(&mut World::new(2), "x@0=1 k*", most));
+}
+
+#[test]
+fn follower_skips_large_results_and_stays_equal() {
+    let most = usize::try_from(RETAINED_RESULT_BYTES_MAX).expect("small");
+    for bytes in (most - 400..most + 100).step_by(7).chain([2 * most]) {
+        for text in ["x@1=1 k*", "x@1=1 k*+1", "x@0=1 k*", "x@1=1 k* k*-1"] {
+            let mut world = World::new(2);
+            for shard in [0, 1] {
+                world.restore(ShardId(shard));
+            }
+            repeats_results(&mut world, text, bytes);
+            for shard in [0, 1] {
+                // This compares the old replica with the shard.
+                world.restore(ShardId(shard));
+            }
+        }
+    }
+}
+
+#[test]
+fn deleted_ranges_of_a_shard_have_one_bound() {
+    let too_many = |range| TransactionOutcome::TooManyKeys { range };
+    let mut world = World::new(1);
+    for number in 0..=RANGE_KEYS_MAX {
+        put(
+            &mut world,
+            &format!("{}{number}", ["a", "b"][number % 2]),
+            1,
+            None,
+        );
+    }
+    assert_eq!(run(&mut world, "a*! b*!"), too_many(1));
+    for number in 0..=DELETED_KEY_BYTES_MAX / 1_024 {
+        put(&mut world, &format!("c{number:01023}"), 1, None);
+    }
+    assert_eq!(run(&mut world, "c*!"), too_many(0));
+    assert!(is_committed(&run(&mut world, "a*!")));
+    world.assert_recovers();
 }
 
 /// Results may take half of the budget.

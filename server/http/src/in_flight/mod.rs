@@ -272,6 +272,18 @@ impl InFlightBytes {
         permit.grow_upload(bytes).ok().map(|()| permit)
     }
 
+    /// Books the copies of a large head. One connection of HTTP/2 can have hundreds of them.
+    pub fn book_head(&self, head: &http::request::Parts) -> Result<Option<Booking>, NoRoom> {
+        let target = head.uri.path_and_query().map_or(0, |it| it.as_str().len());
+        let headers = head
+            .headers
+            .iter()
+            .map(|(name, value)| name.as_str().len() + value.len());
+        let bytes = (target + headers.sum::<usize>()) as u64;
+        let book = || self.ceiling.book_request(bytes).ok_or(NoRoom::Full);
+        (bytes > FLAT_CHARGE_BYTES).then(book).transpose()
+    }
+
     /// Returns a permit for a request without a body.
     pub fn empty_permit(self: &Arc<Self>) -> Permit {
         self.permit(0)
@@ -413,7 +425,9 @@ impl Permit {
         let work = keys.map(|key| WORK_BYTES_PER_KEY.max(COPIES_PER_KEY * key.as_bytes().len()));
         let bytes = (work.sum::<usize>() as u64).saturating_sub(FLAT_CHARGE_BYTES);
         if bytes > 0 {
-            self.large().work = Some(self.counter.ceiling.book(bytes).ok_or(NoRoom::Full)?);
+            // The changes and their events take half as much again.
+            let booking = self.counter.ceiling.book(bytes + bytes / 2);
+            self.large().work = Some(booking.ok_or(NoRoom::Full)?);
         }
         Ok(())
     }

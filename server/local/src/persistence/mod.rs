@@ -14,6 +14,7 @@
 //! each process begins far above the counters of the one before.
 
 mod clock;
+mod load;
 mod record;
 mod replay;
 mod salvage;
@@ -85,8 +86,8 @@ thread_local!(static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new())
 /// Space for the record of the shard's log time, which may precede a command. In bytes.
 const CLOCK_RECORD_BYTES: usize = 32;
 
-/// Space for the stamp and the room for outcomes that a command may get. In bytes.
-const WRAPPER_BYTES: usize = 16;
+/// Space for the stamp, the room for outcomes and the annotation that a command may get. In bytes.
+const WRAPPER_BYTES: usize = 20;
 
 impl ShardLog {
     /// Creates the log of shards in `journal`.

@@ -90,10 +90,13 @@ impl Record {
                 shard.set_outcome_budget(outcome_bytes);
             }
             (Self::Command(command), Some(shard)) => {
-                let _ = shard.apply(command);
+                let _ = shard.unobserved(|shard| shard.apply(command));
+                // A backup has ended with its process, and its old values have no budget.
+                shard.drop_values_of_backup();
             }
             (Self::WithoutOutcome(command), Some(shard)) => {
-                let _ = shard.apply_without_outcome(command);
+                let _ = shard.unobserved(|shard| shard.apply_without_outcome(command));
+                shard.drop_values_of_backup();
             }
             (Self::Partitioned(patterns), Some(shard)) => shard.set_partitioning(patterns.clone()),
             (Self::Command(_) | Self::WithoutOutcome(_) | Self::Partitioned(_), None) => {

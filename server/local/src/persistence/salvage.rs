@@ -6,13 +6,10 @@ use anyhow::{Context as _, anyhow};
 use trandb_engine::Shard;
 use trandb_storage::{DataDir, Journal, JournalOptions, Remains};
 
-use super::{
-    CLOCK_PROPERTY, PARTITIONS_PROPERTY,
-    replay::{SHARDS, load},
-};
+use super::{CLOCK_PROPERTY, PARTITIONS_PROPERTY, load::load, replay::SHARDS};
 
-/// Fills the empty directory `target` with the `remains` of `damaged`. Returns the number of keys in each shard, or `None`
-/// for a shard of which nothing is left. Blocks for the disk.
+/// Fills the empty directory `target` with the `remains` of `damaged`. Returns the shards, or `None` for one of which
+/// nothing is left. Blocks for the disk.
 ///
 /// The directory gets no id, so it becomes another database. If `FORMAT` is the damaged file, the layout follows from the
 /// data.
@@ -25,7 +22,7 @@ pub fn salvage(
     remains: Remains,
     target: &DataDir,
     options: &JournalOptions,
-) -> anyhow::Result<Vec<Option<usize>>> {
+) -> anyhow::Result<Vec<Option<Shard>>> {
     let traced = || Some((remains.streams.last()?.0 + 1).to_string());
     let count = damaged.property(SHARDS).or_else(traced);
     let count: Option<NonZeroU16> = count.and_then(|it| it.parse().ok());
@@ -47,8 +44,5 @@ pub fn salvage(
         ),
         (CLOCK_PROPERTY, damaged.property(CLOCK_PROPERTY).as_deref()),
     ])?;
-    Ok(shards
-        .iter()
-        .map(|it| it.as_ref().map(Shard::len))
-        .collect())
+    Ok(shards)
 }

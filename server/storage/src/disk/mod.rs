@@ -98,6 +98,12 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Returns whether an error says that the disk is full, or that the process or the system has no free file descriptor.
+pub(crate) fn is_shortage(error: &io::Error) -> bool {
+    // `ENFILE` and `EMFILE`, on Linux and macOS.
+    is_full(error) || matches!(error.raw_os_error(), Some(23 | 24))
+}
+
 /// Returns whether an error says that a file has been removed.
 pub(crate) fn is_gone(error: &io::Error) -> bool {
     use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};

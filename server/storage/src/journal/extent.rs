@@ -1,12 +1,12 @@
 //! The extent of the log, as `FORMAT` records it. Segments alone cannot show that their end is missing.
 //!
-//! Each property is a lower bound, and a log only grows. So a property stays true if a full disk prevents its update, or
+//! Each property is a lower bound, and a log only grows. So a property stays true if a shortage prevents its update, or
 //! if an earlier release continues the log.
 
 use std::io;
 
 use super::reader::segment_name;
-use crate::{DataDir, OpenError, disk::is_full};
+use crate::{DataDir, OpenError, disk::is_shortage};
 
 /// The property of a directory whose log has a durable segment. Earlier releases know only this property.
 pub(super) const LOG: &str = "log";
@@ -18,10 +18,10 @@ pub(super) const LAST_SEGMENT: &str = "last-segment";
 /// A position up to which the log is durable. It is recorded once a second, and at a clean stop.
 pub(super) const LOG_END: &str = "log-end";
 
-/// Records a bound durably, unless the disk is full. Blocks for the disk.
+/// Records a bound durably, unless space or a file descriptor is lacking. Blocks for the disk.
 pub(super) fn record(directory: &DataDir, name: &str, bound: u64) -> io::Result<()> {
     match directory.set_property(name, &bound.to_string()) {
-        Err(error) if is_full(&error) => Ok(()),
+        Err(error) if is_shortage(&error) => Ok(()),
         recorded => recorded,
     }
 }

@@ -93,9 +93,9 @@ impl FrameHeader {
         header[..8].copy_from_slice(&checksum.to_le_bytes());
     }
 
-    /// Reads the header at `offset` of a segment. `None` if it is invalid, whatever its payload.
-    pub(super) fn read(segment: &SegmentHeader, offset: usize, bytes: &[u8]) -> Option<Self> {
-        let header = bytes.get(offset..offset + FRAME_HEADER)?;
+    /// Reads the header of the `frame` at `offset` of a segment. `None` if it is invalid, whatever its payload.
+    pub(super) fn read(segment: &SegmentHeader, offset: usize, frame: &[u8]) -> Option<Self> {
+        let header = frame.get(..FRAME_HEADER)?;
         let checksum = XxHash3_64::oneshot_with_seed(segment.seed(offset), &header[8..]);
         if u64_at(header, 0) != checksum {
             return None;
@@ -118,12 +118,11 @@ impl FrameHeader {
         &self,
         segment: &SegmentHeader,
         offset: usize,
-        bytes: &'a [u8],
+        frame: &'a [u8],
     ) -> Option<&'a [u8]> {
-        let begin = offset + FRAME_HEADER;
-        let payload = bytes.get(begin..begin + self.length as usize)?;
+        let payload = frame.get(FRAME_HEADER..FRAME_HEADER + self.length as usize)?;
         let checksum = XxHash3_64::oneshot_with_seed(segment.seed(offset), payload);
-        (u64_at(bytes, offset + 8) == checksum).then_some(payload)
+        (u64_at(frame, 8) == checksum).then_some(payload)
     }
 }
 

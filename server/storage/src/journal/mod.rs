@@ -19,8 +19,10 @@ mod format;
 mod log;
 mod reader;
 mod remains;
+mod replaced_part;
 mod replay;
 mod scan;
+mod segment_file;
 mod segments;
 mod shared;
 mod snapshot_writer;
@@ -28,7 +30,7 @@ mod streams;
 
 pub use checkpoint::Checkpoint;
 pub use remains::Remains;
-pub use replay::{JournalReplay, Record};
+pub use replay::{JournalReplay, Record, ReplayStep};
 pub use snapshot_writer::SnapshotWriter;
 
 /// When the journal calls `fdatasync`.

@@ -2,14 +2,17 @@
 
 use std::{io, ops::Range, sync::Arc};
 
-use super::format::{
-    FRAME_HEADER, FrameHeader, FrameKind, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader, next_frame,
-    read_record_header,
+use super::{
+    format::{
+        FrameHeader, FrameKind, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader, next_frame,
+        read_record_header,
+    },
+    segment_file::SegmentFile,
 };
-use crate::{
-    OpenError, StreamId,
-    disk::{Disk, read_all},
-};
+use crate::{OpenError, StreamId, disk::Disk};
+
+/// The capacity that the buffer of records keeps after a large frame, in bytes.
+const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
 /// Returns the name of a segment's file.
 pub(super) fn segment_name(number: u64) -> String {
@@ -23,6 +26,8 @@ pub(super) struct Reader {
     segment_bytes: usize,
     /// Numbers of the segments that are still to be read, latest first.
     unread: Vec<u64>,
+    /// The offset of the first frame in the first segment.
+    first_offset: usize,
     segment: Option<Segment>,
     /// Bytes of records. Those before `taken` have been returned.
     bytes: Vec<u8>,
@@ -33,8 +38,8 @@ pub(super) struct Reader {
     position: Option<u64>,
     /// The first record begins in a segment that was deleted.
     inside_record: bool,
-    /// Number of a segment and the offset at which it is taken to end.
-    stop: Option<(u64, usize)>,
+    /// The ends of the unread segments, latest first, if an earlier reader has found them.
+    known_ends: Vec<usize>,
     /// Latest table of the streams.
     pub(super) table: Option<Vec<u8>>,
     /// The end of the latest segment in use, which no frame has proved to be durable.
@@ -45,11 +50,13 @@ pub(super) struct Reader {
     pub(super) unused: Vec<UnusedSegment>,
 }
 
-/// A segment in memory.
+/// The segment that is being read.
 struct Segment {
-    header: SegmentHeader,
-    bytes: Vec<u8>,
+    file: SegmentFile,
+    /// The offset of its first frame that counts, and that of its next one.
+    begin: usize,
     offset: usize,
+    known_end: Option<usize>,
     /// Offset up to which the disk confirmed the content, as its last frame says.
     synced: usize,
 }
@@ -82,18 +89,23 @@ pub(super) struct RecordInfo {
 }
 
 impl Reader {
-    /// Reads the segments with these numbers, in ascending order.
-    pub(super) fn new(disk: Arc<dyn Disk>, mut numbers: Vec<u64>, segment_bytes: usize) -> Self {
+    /// Reads the segments with these numbers in ascending order, the first one from the frame at `first_offset` on.
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        (mut numbers, first_offset): (Vec<u64>, usize),
+        segment_bytes: usize,
+    ) -> Self {
         numbers.reverse();
         Self {
             disk,
             segment_bytes,
             unread: numbers,
+            first_offset,
             segment: None,
             bytes: Vec::new(),
             taken: 0,
             content: 0..0,
-            stop: None,
+            known_ends: Vec::new(),
             position: None,
             inside_record: true,
             table: None,
@@ -106,8 +118,12 @@ impl Reader {
     /// Returns a reader of the segments that this one has found to be in use, up to the end that it has found.
     pub(super) fn again(&self) -> Self {
         let numbers = self.used.iter().map(|it| it.header.number).collect();
-        let mut reader = Self::new(Arc::clone(&self.disk), numbers, self.segment_bytes);
-        reader.stop = self.used.last().map(|last| (last.header.number, last.end));
+        let mut reader = Self::new(
+            Arc::clone(&self.disk),
+            (numbers, self.first_offset),
+            self.segment_bytes,
+        );
+        reader.known_ends = self.used.iter().rev().map(|it| it.end).collect();
         reader
     }
 
@@ -151,53 +167,95 @@ impl Reader {
     /// Reads the next frame. `false` at the end of the log.
     fn read_frame(&mut self) -> Result<bool, OpenError> {
         loop {
-            if let Some(segment) = &self.segment
-                && let Some((header, payload)) = segment.frame()
-            {
-                self.take_frame(header, payload)?;
-                return Ok(true);
-            }
-            if let Some(segment) = self.segment.take() {
-                self.end_segment(&segment)?;
+            let mut begin = self.first_offset;
+            if let Some(mut segment) = self.segment.take() {
+                if self.take_frame(&mut segment)? {
+                    self.segment = Some(segment);
+                    return Ok(true);
+                }
+                self.end_segment(&mut segment)?;
+                begin = SEGMENT_HEADER;
             }
             let Some(number) = self.unread.pop() else {
                 return Ok(false);
             };
-            self.segment = Some(self.load(number)?);
+            self.segment = Some(self.open(number, begin)?);
         }
     }
 
-    fn load(&self, number: u64) -> Result<Segment, OpenError> {
+    fn open(&mut self, number: u64, begin: usize) -> Result<Segment, OpenError> {
         let name = segment_name(number);
-        let read = self.disk.open(&name).and_then(|file| read_all(&*file));
-        let mut bytes = read.map_err(|cause| match cause.kind() {
+        let opened = (self.disk.open(&name)).and_then(|file| SegmentFile::open(file, number));
+        let file = opened.map_err(|cause| match cause.kind() {
             io::ErrorKind::NotFound => OpenError::Missing {
                 path: self.disk.path(&name),
                 detail: "the segments before and after it exist".to_owned(),
             },
-            _ => OpenError::io("read", self.disk.path(&name), cause),
+            _ => self.unreadable(number, cause),
         })?;
-        if let Some((stop, offset)) = self.stop
-            && stop == number
-            && let Some(later) = bytes.get_mut(offset..)
-        {
-            later.fill(0);
-        }
-        let header = SegmentHeader::decode(&bytes).filter(|header| header.number == number);
         Ok(Segment {
-            header: header.ok_or_else(|| self.damaged(number, 0, "its header is invalid"))?,
-            bytes,
-            offset: SEGMENT_HEADER,
-            synced: SEGMENT_HEADER,
+            file: file.ok_or_else(|| self.damaged(number, 0, "its header is invalid"))?,
+            begin,
+            offset: begin,
+            known_end: self.known_ends.pop(),
+            synced: begin,
         })
     }
 
-    fn take_frame(&mut self, header: FrameHeader, payload: Range<usize>) -> Result<(), OpenError> {
-        let segment = self.segment.as_mut().expect("the frame is in it");
-        let (number, offset) = (segment.header.number, segment.offset);
-        let is_first = offset == SEGMENT_HEADER;
+    /// Takes the next frame of `segment`. `false` if it has none.
+    fn take_frame(&mut self, segment: &mut Segment) -> Result<bool, OpenError> {
+        let (identity, offset) = (segment.file.header, segment.offset);
+        if segment.known_end == Some(offset) {
+            return Ok(false);
+        }
+        let frame = segment.file.frame(offset);
+        let Some((header, mut payload)) =
+            frame.map_err(|it| self.unreadable(identity.number, it))?
+        else {
+            return Ok(false);
+        };
+        let is_first = offset == segment.begin;
+        self.check_position(header, (identity.number, offset), is_first)?;
+        segment.offset = next_frame(offset, payload.len());
+        segment.synced = usize::try_from(header.synced).unwrap_or(usize::MAX);
+        self.position = Some(header.position);
+        if is_first {
+            self.used.push(UsedSegment {
+                header: identity,
+                position: header.position,
+                end: 0,
+                clean: true,
+            });
+        }
+        match header.kind {
+            FrameKind::Table => self.table = Some(payload.to_vec()),
+            FrameKind::Records => {
+                self.position = Some(header.position + payload.len() as u64);
+                if self.inside_record {
+                    let continued = header.continued as usize;
+                    self.inside_record = continued == payload.len();
+                    payload = &payload[continued..];
+                }
+                self.bytes.drain(..self.taken);
+                self.taken = 0;
+                self.bytes.shrink_to(BUFFER_BYTES_KEPT);
+                self.bytes.reserve_exact(payload.len());
+                self.bytes.extend(payload);
+            }
+        }
+        segment.file.shrink();
+        Ok(true)
+    }
+
+    /// Checks that the frame at `offset` of the segment `number` continues the log.
+    fn check_position(
+        &mut self,
+        header: FrameHeader,
+        (number, offset): (u64, usize),
+        is_first: bool,
+    ) -> Result<(), OpenError> {
         let expected = self.position;
-        if expected.is_none() && number == 1 && header.position != 0 {
+        if expected.is_none() && (number, offset) == (1, SEGMENT_HEADER) && header.position != 0 {
             return Err(self.damaged(number, offset, "it does not begin with the first record"));
         }
         if let Some(expected) = expected
@@ -215,52 +273,34 @@ impl Reader {
         if is_first && let Some(lost) = self.unused.first() {
             return Err(self.damaged(lost.header.number, SEGMENT_HEADER, "its frames are invalid"));
         }
-
-        let segment = self.segment.as_mut().expect("the frame is in it");
-        segment.offset = next_frame(offset, payload.len());
-        segment.synced = usize::try_from(header.synced).unwrap_or(usize::MAX);
-        self.position = Some(header.position);
-        let mut payload = &segment.bytes[payload];
-        if is_first {
-            self.used.push(UsedSegment {
-                header: segment.header,
-                position: header.position,
-                end: 0,
-                clean: true,
-            });
-        }
-        match header.kind {
-            FrameKind::Table => self.table = Some(payload.to_vec()),
-            FrameKind::Records => {
-                self.position = Some(header.position + payload.len() as u64);
-                if self.inside_record {
-                    let continued = header.continued as usize;
-                    self.inside_record = continued == payload.len();
-                    payload = &payload[continued..];
-                }
-                self.bytes.drain(..self.taken);
-                self.taken = 0;
-                self.bytes.extend(payload);
-            }
-        }
         Ok(())
     }
 
     /// Checks that a segment is complete, and that the bytes after its last frame were never durable.
-    fn end_segment(&mut self, segment: &Segment) -> Result<(), OpenError> {
-        let (header, offset) = (segment.header, segment.offset);
-        if segment.bytes.len() < self.segment_bytes {
-            let detail = format!("it ends there, but had {} bytes", self.segment_bytes);
-            return Err(self.damaged(header.number, segment.bytes.len(), &detail));
+    fn end_segment(&mut self, segment: &mut Segment) -> Result<(), OpenError> {
+        let (header, offset, size) = (segment.file.header, segment.offset, segment.file.size);
+        match segment.known_end {
+            Some(end) if end == offset => return Ok(()),
+            Some(_) => return Err(self.damaged(header.number, offset, "it has changed meanwhile")),
+            None => {}
         }
-        if segment.has_synced_frame_after_end() {
+        if size < self.segment_bytes {
+            let detail = format!("it ends there, but had {} bytes", self.segment_bytes);
+            return Err(self.damaged(header.number, size, &detail));
+        }
+        let tail = segment.file.read(segment.synced..size);
+        let tail = tail.map_err(|cause| self.unreadable(header.number, cause))?;
+        let (unsynced, rest) = tail.split_at((offset - segment.synced).min(tail.len()));
+        let stray_bytes = written_bytes(rest);
+        let later = (8..stray_bytes).step_by(8);
+        let mut later = later.filter_map(|at| FrameHeader::read(&header, offset + at, &rest[at..]));
+        if later.any(|frame| frame.synced > offset as u64) {
             return Err(self.damaged(header.number, offset, "valid data follows"));
         }
-        let stray_bytes = segment.written_bytes().saturating_sub(offset);
-        if offset > SEGMENT_HEADER {
+        if offset > segment.begin {
             let used = self.used.last_mut().expect("it has a frame");
             (used.end, used.clean) = (offset, stray_bytes == 0);
-            self.unsynced = segment.bytes[segment.synced..offset].to_vec();
+            self.unsynced = unsynced.to_vec();
         } else if self.used.is_empty() && header.number > 1 && stray_bytes == 0 {
             return Err(OpenError::Missing {
                 path: self.disk.path(&segment_name(header.number - 1)),
@@ -275,6 +315,10 @@ impl Reader {
             });
         }
         Ok(())
+    }
+
+    fn unreadable(&self, number: u64, cause: io::Error) -> OpenError {
+        OpenError::io("read", self.disk.path(&segment_name(number)), cause)
     }
 
     /// Returns the error for records that are absent before a frame.
@@ -296,35 +340,14 @@ impl Reader {
     }
 }
 
-impl Segment {
-    /// Returns the frame at the current offset, and where its payload is.
-    fn frame(&self) -> Option<(FrameHeader, Range<usize>)> {
-        let header = FrameHeader::read(&self.header, self.offset, &self.bytes)?;
-        header.payload(&self.header, self.offset, &self.bytes)?;
-        let begin = self.offset + FRAME_HEADER;
-        Some((header, begin..begin + header.length as usize))
+/// Returns the length without the zeros at the end, rounded up.
+fn written_bytes(mut bytes: &[u8]) -> usize {
+    const ZEROS: &[u8] = &[0; 4096];
+    while let Some(rest) = bytes.strip_suffix(ZEROS) {
+        bytes = rest;
     }
-
-    /// Searches for a later frame that was written when the disk had confirmed more than the valid
-    /// frames.
-    fn has_synced_frame_after_end(&self) -> bool {
-        let end = self.offset;
-        let offsets = (end + 8..self.written_bytes()).step_by(8);
-        offsets
-            .filter_map(|offset| FrameHeader::read(&self.header, offset, &self.bytes))
-            .any(|header| header.synced > end as u64)
+    while let Some(rest) = bytes.strip_suffix(&[0; 8]) {
+        bytes = rest;
     }
-
-    /// Returns the length without the zeros at the end, rounded up.
-    fn written_bytes(&self) -> usize {
-        const ZEROS: &[u8] = &[0; 4096];
-        let mut written = self.bytes.as_slice();
-        while let Some(rest) = written.strip_suffix(ZEROS) {
-            written = rest;
-        }
-        while let Some(rest) = written.strip_suffix(&[0; 8]) {
-            written = rest;
-        }
-        written.len()
-    }
+    bytes.len()
 }

@@ -56,9 +56,20 @@ impl Remains {
             streams: logged.chain(scan.snapshots.keys().copied()).collect(),
             continued: continued.collect(),
             disk: Arc::clone(disk),
-            reader: Reader::new(Arc::clone(disk), scan.segments, segment_bytes),
+            reader: Reader::new(
+                Arc::clone(disk),
+                (scan.segments, scan.first_offset),
+                segment_bytes,
+            ),
             snapshots,
         })
+    }
+
+    /// The streams of which nothing is left.
+    pub fn lost_streams(&self) -> impl Iterator<Item = StreamId> {
+        let is_kept =
+            |it: &StreamId| self.snapshots.contains_key(it) || self.continued.contains(it);
+        self.streams.iter().copied().filter(move |it| !is_kept(it))
     }
 
     /// Copies the snapshots and records into an empty journal, durably.

@@ -1,6 +1,9 @@
 //! Opens an undamaged journal: returns what its snapshots and its log hold, and continues the log.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use super::{
     JournalOptions,
@@ -8,7 +11,7 @@ use super::{
     extent::{self, LAST_SEGMENT, LOG, LOG_BEGUN},
     format::SEGMENT_HEADER,
     log::{Log, OpenSegment},
-    reader::{Reader, UnusedSegment, UsedSegment, segment_name},
+    reader::{Reader, RecordInfo, UnusedSegment, UsedSegment, segment_name},
     scan::Scan,
     segments::{FullSegment, Segments, allocate},
     shared::{Shared, lock},
@@ -31,14 +34,31 @@ pub struct Record<'a> {
     pub bytes: &'a [u8],
 }
 
-/// The state found on disk. Load the snapshots first, then apply the records after them. Blocks for
-/// the disk.
+/// The next part of the state on disk.
+#[derive(Debug)]
+pub enum ReplayStep<'a> {
+    /// The snapshots of these streams are to be [loaded](JournalReplay::open_snapshot), in any order.
+    Snapshots(Vec<StreamId>),
+    /// A record that is in no snapshot, and was not released.
+    Record(Record<'a>),
+}
+
+/// Snapshots come together if the log between them is shorter than this fraction of all snapshots.
+const TOGETHER_DIVISOR: u64 = 32;
+
+/// The state found on disk. Blocks for the disk.
 ///
 /// The journal deletes no segment while its `JournalReplay` exists.
 pub struct JournalReplay {
     shared: Arc<Shared>,
     reader: Reader,
     snapshots: BTreeMap<StreamId, u64>,
+    /// The snapshots that no step has named yet, by their positions.
+    unloaded: BTreeSet<(u64, StreamId)>,
+    /// The length of the log by which a snapshot may come early.
+    together_bytes: u64,
+    /// A record that waits for snapshots.
+    next: Option<RecordInfo>,
     /// Records before these positions are not needed.
     released: BTreeMap<StreamId, u64>,
     /// No record before this position is needed. Deleted segments may be back after a crash.
@@ -49,6 +69,7 @@ impl JournalReplay {
     /// Leaves out the snapshots and records of `first` and all later streams. They stay on the disk.
     pub fn skip_streams_from(&mut self, first: StreamId) {
         self.snapshots.retain(|stream, _| *stream < first);
+        self.unloaded.retain(|(_, stream)| *stream < first);
         for (_, released) in self.released.range_mut(first..) {
             *released = u64::MAX;
         }
@@ -65,17 +86,39 @@ impl JournalReplay {
         SnapshotReader::open(&**self.shared.directory.disk(), stream, position)
     }
 
-    /// Returns the next record that is in no snapshot and was not released, in the order in which
-    /// all streams' records were appended.
-    pub fn next_record(&mut self) -> Result<Option<Record<'_>>, OpenError> {
+    /// Returns the records of all streams in the order of their appends, and each snapshot at about its place among them.
+    ///
+    /// The snapshots are of different moments, so together they may hold far more than the streams ever did.
+    pub fn next_step(&mut self) -> Result<Option<ReplayStep<'_>>, OpenError> {
+        if self.next.is_none() {
+            self.next = self.next_needed()?;
+        }
+        let end = self.next.map_or(u64::MAX, |record| record.end);
+        if self
+            .unloaded
+            .first()
+            .is_some_and(|(position, _)| *position < end)
+        {
+            let last = (end.saturating_add(self.together_bytes), StreamId(u64::MAX));
+            let due = self.unloaded.extract_if(..=last, |_| true);
+            return Ok(Some(ReplayStep::Snapshots(
+                due.map(|(_, stream)| stream).collect(),
+            )));
+        }
+        Ok(self.next.take().map(|record| {
+            ReplayStep::Record(Record {
+                position: Position(record.end),
+                stream: record.stream,
+                bytes: self.reader.content(),
+            })
+        }))
+    }
+
+    fn next_needed(&mut self) -> Result<Option<RecordInfo>, OpenError> {
         while let Some(record) = self.reader.next_record()? {
             let released = self.released.get(&record.stream).copied().unwrap_or(0);
             if record.end > released && record.begin >= self.log_start {
-                return Ok(Some(Record {
-                    position: Position(record.end),
-                    stream: record.stream,
-                    bytes: self.reader.content(),
-                }));
+                return Ok(Some(record));
             }
         }
         Ok(None)
@@ -118,6 +161,9 @@ pub(super) fn open(
     let replay = JournalReplay {
         reader: reader.again(),
         snapshots: snapshots.iter().map(|(id, (at, _))| (*id, *at)).collect(),
+        unloaded: snapshots.iter().map(|(id, (at, _))| (*at, *id)).collect(),
+        together_bytes: segments.data_bytes_peak / TOGETHER_DIVISOR,
+        next: None,
         released: streams.iter().map(|(id, s)| (id, s.released)).collect(),
         log_start,
         shared: Arc::new(Shared::new(

@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     extent,
+    format::SEGMENT_HEADER,
     reader::{Reader, segment_name},
+    replaced_part,
     streams::Streams,
 };
 use crate::{
@@ -15,8 +17,10 @@ use crate::{
 
 /// The state of a journal's files. It says nothing about the content of snapshots.
 pub(super) struct Scan {
-    /// The numbers from the oldest to the latest segment.
+    /// The numbers from the oldest to the latest segment that count.
     pub(super) segments: Vec<u64>,
+    /// The offset of the first frame that counts.
+    pub(super) first_offset: usize,
     /// The reader at the end of the log, or at its first defect.
     pub(super) reader: Reader,
     pub(super) streams: Streams,
@@ -29,13 +33,54 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// Reads the whole log. Deletes unfinished files and replaced snapshots. Blocks for the disk.
+    /// Reads the whole log. A defect in a part that snapshots have replaced does not count. Deletes unfinished and replaced
+    /// files. Blocks for the disk.
     pub(super) fn run(directory: &DataDir, segment_bytes: usize) -> Result<Self, OpenError> {
+        let disk = &**directory.disk();
+        let whole = Self::read(
+            directory,
+            (find_segments(disk)?, SEGMENT_HEADER),
+            segment_bytes,
+        )?;
+        let Some(defect) = &whole.defect else {
+            return Ok(whole);
+        };
+        let end = replaced_part::find_end(disk, &whole.segments);
+        let Some((first, offset)) = end.map_err(|e| OpenError::io("read", disk.path("log"), e))?
+        else {
+            return Ok(whole);
+        };
+        let (replaced, needed): (Vec<_>, _) = whole.segments.iter().partition(|it| **it < first);
+        let rest = Self::read(directory, (needed, offset), segment_bytes)?;
+        if rest.defect.is_some() {
+            let is_longer = rest.reader.boundary() > whole.reader.boundary();
+            return Ok(if is_longer { rest } else { whole });
+        }
+        tracing::warn!(
+            "{defect}. Snapshots have replaced that part of the log, so nothing is lost. Check the disk"
+        );
+        for name in replaced.into_iter().map(segment_name) {
+            if !directory.lacks(&name) {
+                snapshot::remove(disk, &name)?;
+            }
+        }
+        Ok(rest)
+    }
+
+    fn read(
+        directory: &DataDir,
+        (segments, first_offset): (Vec<u64>, usize),
+        segment_bytes: usize,
+    ) -> Result<Self, OpenError> {
         let disk = directory.disk();
-        let segments = find_segments(&**disk)?;
         let mut scan = Self {
-            reader: Reader::new(Arc::clone(disk), segments.clone(), segment_bytes),
+            reader: Reader::new(
+                Arc::clone(disk),
+                (segments.clone(), first_offset),
+                segment_bytes,
+            ),
             segments,
+            first_offset,
             streams: Streams::default(),
             snapshots: snapshot::find_latest(&**disk)?,
             log_start: 0,

@@ -183,6 +183,29 @@ fn damaged_directory_is_whole_or_refused() {
     assert!(whole_count > 100 && refused_count > 1_000);
 }
 
+#[test]
+fn defect_in_a_replaced_part_of_the_log_costs_nothing() {
+    let opens = |seed: &u64| {
+        let mut model = Model::new(*seed);
+        model.open().expect("a new directory");
+        model.run(600).expect("no fault");
+        model.stop();
+        let oldest = format!("log/{}", model.disk.list("log").expect("a folder")[0]);
+        // The first frame follows a header of 64 bytes.
+        Damage::Flipped { offset: 70, bit: 0 }.apply(&model.disk, &oldest);
+        // The model checks that each opening finds all records.
+        let is_open = model.open().is_ok();
+        if is_open {
+            model.run(100).expect("no fault");
+            model.kill();
+            model.open().expect("the defect still costs nothing");
+        }
+        is_open
+    };
+    // In the other logs, a stream still needs that frame.
+    assert!((0..20).filter(opens).count() >= 10);
+}
+
 /// An interrupted copy lacks the last files.
 #[test]
 fn log_without_its_last_segments_is_refused_after_a_crash() {

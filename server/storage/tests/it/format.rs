@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use trandb_storage::{
-    DataDir, Journal, JournalDriver, JournalOptions, OpenError, StreamId,
+    DataDir, Journal, JournalDriver, JournalOptions, OpenError, ReplayStep, StreamId,
     disk::{Disk, SimulatedDisk},
 };
 
@@ -99,13 +99,14 @@ fn format_1_is_read() {
     file.write_at(0, &snapshot).expect("a disk without faults");
 
     let (_journal, mut replay) = Journal::open(&directory, options()).expect("format 1");
-    let record = replay.next_record().expect("no damage").expect("a record");
-    assert_eq!((record.stream, record.bytes), (StreamId(1), &b"first"[..]));
-    assert_eq!(
-        replay.next_record().expect("no damage"),
-        None,
-        "the other is in the snapshot"
-    );
+    let mut records = Vec::new();
+    while let Some(step) = replay.next_step().expect("no damage") {
+        if let ReplayStep::Record(record) = step {
+            records.push((record.stream, record.bytes.to_vec()));
+        }
+    }
+    // The other record is in the snapshot.
+    assert_eq!(records, [(StreamId(1), b"first".to_vec())]);
     let mut snapshot = replay.open_snapshot(StreamId(2)).expect("format 1");
     assert_eq!(
         snapshot.next_chunk().expect("no damage").as_deref(),

@@ -10,7 +10,7 @@ use std::{
 
 use trandb_storage::{
     DataDir, Fsync, Journal, JournalDriver, JournalOptions, JournalReplay, OpenError, Position,
-    StreamId, disk::SimulatedDisk,
+    ReplayStep, StreamId, disk::SimulatedDisk,
 };
 
 /// Streams with a lower number take snapshots. The others only release records.
@@ -79,20 +79,25 @@ pub(crate) fn options(fsync: Fsync) -> JournalOptions {
 /// Returns the ids of each stream's records, with those in its snapshot. The log must end at `end`.
 pub(crate) fn read_ids(mut replay: JournalReplay, end: Position) -> Result<Ids, OpenError> {
     let mut found = Ids::new();
-    for stream in replay.snapshots() {
-        let mut snapshot = replay.open_snapshot(stream)?;
-        while let Some(chunk) = snapshot.next_chunk()? {
-            let ids = chunk.chunks(8).map(|id| id.try_into().expect("8 bytes"));
-            let ids = ids.map(u64::from_le_bytes);
-            found.entry(stream).or_default().extend(ids);
-        }
-    }
     let mut last = Position::default();
-    while let Some(record) = replay.next_record()? {
-        assert!(last < record.position && record.position <= end);
-        last = record.position;
-        let ids = found.entry(record.stream).or_default();
-        ids.push(id_of(record.bytes));
+    while let Some(step) = replay.next_step()? {
+        match step {
+            ReplayStep::Snapshots(streams) => {
+                for stream in streams {
+                    let mut snapshot = replay.open_snapshot(stream)?;
+                    while let Some(chunk) = snapshot.next_chunk()? {
+                        let ids = chunk.as_chunks().0.iter().copied().map(u64::from_le_bytes);
+                        found.entry(stream).or_default().extend(ids);
+                    }
+                }
+            }
+            ReplayStep::Record(record) => {
+                assert!(last < record.position && record.position <= end);
+                last = record.position;
+                let ids = found.entry(record.stream).or_default();
+                ids.push(id_of(record.bytes));
+            }
+        }
     }
     Ok(found)
 }

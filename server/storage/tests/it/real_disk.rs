@@ -10,7 +10,8 @@ use std::{
 
 use tokio::time::timeout;
 use trandb_storage::{
-    DataDir, Fsync, Journal, JournalOptions, OpenError, Record, SnapshotWriter, StreamId,
+    DataDir, Fsync, Journal, JournalOptions, OpenError, Record, ReplayStep, SnapshotWriter,
+    StreamId,
 };
 
 fn options(fsync: Fsync) -> JournalOptions {
@@ -94,7 +95,9 @@ async fn concurrent_records_are_found_after_a_restart() {
         let directory = DataDir::open(&path).expect("an existing directory");
         let (_journal, mut replay) = Journal::open(&directory, options(fsync)).expect("no damage");
         let mut next = [0u64; 8];
-        while let Some(Record { stream, bytes, .. }) = replay.next_record().expect("no damage") {
+        while let Some(ReplayStep::Record(Record { stream, bytes, .. })) =
+            replay.next_step().expect("no damage")
+        {
             let next = &mut next[usize::try_from(stream.0).expect("small")];
             assert_eq!(bytes, [next.to_le_bytes(); 80].concat());
             *next += 1;

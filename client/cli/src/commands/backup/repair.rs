@@ -395,9 +395,8 @@ async fn compare(
             let bytes = memory_bytes(&key, present.len());
             match saved.remove(&key) {
                 Some((value, ttl)) if present != value.as_bytes() => {
-                    found
-                        .changed
-                        .push((Mutation::put(key, value, ttl), version));
+                    let write = aged(Mutation::put(key, value, ttl), age);
+                    found.changed.push((write, version));
                     found.freed_bytes += bytes;
                 }
                 Some((_, ttl)) if has_only_aged(ttl, entry.ttl, age) => found.equal += 1,
@@ -421,14 +420,31 @@ async fn compare(
         if of_sessions.contains(&key) {
             found.equal += 1;
         } else {
-            found.changed.push((Mutation::SetTtl { key, ttl }, version));
+            found
+                .changed
+                .push((aged(Mutation::SetTtl { key, ttl }, age), version));
         }
     }
     let missing = saved
         .into_iter()
-        .map(|(key, (value, ttl))| (Mutation::put(key, value, ttl), None));
-    found.missing = missing.collect();
+        .map(|(key, (value, ttl))| (aged(Mutation::put(key, value, ttl), age), None));
+    found.missing = missing
+        .filter(|(write, _)| write.value().is_some())
+        .collect();
     Ok(found)
+}
+
+/// Shortens the time to live of `write` by `age`. If that time has run out, the key is deleted instead.
+fn aged(write: Mutation, age: Duration) -> Mutation {
+    let Some(left) = write.ttl().map(|ttl| ttl.left_after(age)) else {
+        return write;
+    };
+    let key = write.key().clone();
+    match (left, write.value()) {
+        (None, _) => Mutation::Delete { key },
+        (ttl, Some(value)) => Mutation::put(key, value.clone(), ttl),
+        (ttl, None) => Mutation::SetTtl { key, ttl },
+    }
 }
 
 /// Commits `writes`. Removes those whose keys have changed since the comparison, and returns these keys.

@@ -8,7 +8,7 @@ use trandb_backup::Contents;
 use trandb_client::{
     Client, Endpoint,
     claim::Claim,
-    cluster::{ClusterOverview, ClusterStatus, MemberStatus},
+    cluster::{ClusterOverview, ClusterStatus, MemberState, MemberStatus},
     diagnostics::Diagnostics,
     slow::SlowRequests,
 };
@@ -94,7 +94,7 @@ impl Survey {
         remaining.retain(|member| nodes.iter().all(|node| node.name != member.name));
         let requests = remaining
             .iter()
-            .map(|member| ask_member(global, credentials, endpoint, member));
+            .map(|member| ask_member(global, credentials, (endpoint, &cluster), member));
         // A shard that is down should not delay the report.
         let client = build_client(global, credentials, slice::from_ref(endpoint), 0, None)?;
         let (responses, claims, marks, unmatched_patterns) = tokio::join!(
@@ -161,11 +161,11 @@ async fn search_patterns(client: &Client, nodes: &[Node]) -> Result<Vec<(String,
     unmatched.map_err(|error| error.to_string())
 }
 
-/// Asks a member at its advertised address, with the scheme of `first`.
+/// Asks a member of the cluster in `view` at its advertised address, with the scheme of `first`.
 async fn ask_member(
     global: &Global,
     credentials: &Credentials,
-    first: &Endpoint,
+    (first, view): (&Endpoint, &ClusterStatus),
     member: &MemberStatus,
 ) -> Result<Node, String> {
     let scheme = if first.is_https() { "https" } else { "http" };
@@ -173,10 +173,12 @@ async fn ask_member(
     let endpoint = endpoint.map_err(|error| error.to_string())?;
     let node = Node::ask(global, credentials, &endpoint).await;
     let mut node = node.map_err(|failure| failure.summary())?;
+    // The copy of a rehearsal still has the addresses of its original.
+    let is_missed = member.state != MemberState::Up;
     let is_joining = node.cluster.clustered && node.cluster.node.is_none();
     if is_joining {
         node.name.clone_from(&member.name);
-    } else if node.name != member.name {
+    } else if node.name != member.name || (is_missed && node.cluster.cluster != view.cluster) {
         return Err(format!("another server responds at {endpoint}"));
     }
     Ok(node)

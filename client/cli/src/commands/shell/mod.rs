@@ -7,7 +7,7 @@ mod history;
 mod syntax;
 
 use std::{
-    io::{self, IsTerminal as _},
+    io::{self, BufRead as _, IsTerminal as _, Read as _},
     mem,
     process::Stdio,
 };
@@ -27,6 +27,9 @@ use crate::{
     failure::{Exit, Failure},
     io::progress,
 };
+
+/// The longest line of a script, in bytes. A system passes little more to a process.
+const LINE_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) const AFTER_HELP: &str = "\
 A line is a command without the word `trandb`, with quotes as in a shell and without variables. A
@@ -79,9 +82,21 @@ pub(crate) fn run(
 }
 
 fn run_script(context: &Context) -> Result<(), Failure> {
-    for (number, line) in (1..).zip(io::stdin().lines()) {
-        let line = line.map_err(|error| Failure::local("cannot read standard input", &error))?;
-        let locate = |failure: Failure| failure.at_line(number);
+    for number in 1.. {
+        let (mut line, locate) = (String::new(), |failure: Failure| failure.at_line(number));
+        let read = io::stdin()
+            .lock()
+            .take(LINE_BYTES_MAX as u64 + 1)
+            .read_line(&mut line);
+        match read.map_err(|error| Failure::local("cannot read standard input", &error))? {
+            0 => break,
+            1..=LINE_BYTES_MAX => {}
+            _ => {
+                let message = format!("a line has at most {LINE_BYTES_MAX} bytes");
+                return Err(locate(Failure::new(Exit::Refused, message)));
+            }
+        }
+        let line = line.lines().next().unwrap_or_default();
         for line in split_lines(line.trim_start_matches('\u{feff}')).map_err(locate)? {
             if is_exit(&line) {
                 return Ok(());

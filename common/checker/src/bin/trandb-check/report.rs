@@ -261,7 +261,7 @@ fn picture_path(arguments: &Arguments, source: &Source) -> Option<PathBuf> {
             name.push(".html");
             Some(name.into())
         }
-        (None, Source::Stdin | Source::Pipe(_) | Source::Buffered(_)) => None,
+        (None, Source::Stdin | Source::Pipe(_) | Source::Buffered(..)) => None,
     }
 }
 

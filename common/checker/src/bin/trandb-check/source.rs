@@ -1,10 +1,10 @@
 //! The source of a history: a file, a pipe or standard input.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, Cursor, Read},
     path::{Path, PathBuf},
-    sync::Mutex,
+    sync::{Arc, Mutex},
 };
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -26,18 +26,29 @@ pub(crate) enum Source {
     Stdin,
     /// A named pipe or similar. It can be read once, and opening it again could block forever.
     Pipe(PathBuf),
-    /// A pipe or standard input held in memory, because the picture needs a second read.
-    Buffered(Mutex<Vec<u8>>),
+    /// A pipe or standard input, of which the first read keeps a copy. The picture needs a second read.
+    Buffered(Mutex<Option<Box<dyn Read + Send>>>, Arc<Mutex<Vec<u8>>>),
+}
+
+/// A reader that keeps a copy of its bytes. So an input that is no history is refused before it fills the memory.
+struct Copying(Box<dyn Read + Send>, Arc<Mutex<Vec<u8>>>);
+
+impl Read for Copying {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.0.read(buffer)?;
+        if let Ok(mut copy) = self.1.lock() {
+            copy.extend_from_slice(&buffer[..length]);
+        }
+        Ok(length)
+    }
 }
 
 impl Source {
     /// Opens the source that the arguments name. Returns the reason if it is unreadable.
     pub(crate) fn open(arguments: &Arguments) -> Result<Self, String> {
         let is_reread = arguments.html.is_some();
-        let buffered = |read: io::Result<Vec<u8>>| {
-            let bytes = read.map_err(|error| error.to_string())?;
-            Ok(Self::Buffered(Mutex::new(bytes)))
-        };
+        let buffered =
+            |input: Box<dyn Read + Send>| Self::Buffered(Mutex::new(Some(input)), Arc::default());
         match &arguments.file {
             Some(path) if path != Path::new("-") => {
                 let metadata = path.metadata().map_err(|error| error.to_string())?;
@@ -53,14 +64,13 @@ impl Source {
                 }
                 match (metadata.is_file(), is_reread) {
                     (true, _) => Ok(Self::File(path.clone())),
-                    (false, true) => buffered(fs::read(path)),
+                    (false, true) => Ok(buffered(Box::new(
+                        File::open(path).map_err(|error| error.to_string())?,
+                    ))),
                     (false, false) => Ok(Self::Pipe(path.clone())),
                 }
             }
-            _ if is_reread => {
-                let mut bytes = Vec::new();
-                buffered(io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes))
-            }
+            _ if is_reread => Ok(buffered(Box::new(io::stdin()))),
             _ => Ok(Self::Stdin),
         }
     }
@@ -87,7 +97,12 @@ impl Source {
                 (Box::new(file), length.map(|metadata| metadata.len()))
             }
             Self::Stdin => (Box::new(io::stdin()), None),
-            Self::Buffered(bytes) => {
+            Self::Buffered(input, bytes)
+                if let Ok(Some(input)) = input.lock().map(|mut it| it.take()) =>
+            {
+                (Box::new(Copying(input, Arc::clone(bytes))), None)
+            }
+            Self::Buffered(_, bytes) => {
                 let bytes = bytes.lock().map_or_default(|bytes| bytes.clone());
                 let length = bytes.len() as u64;
                 (Box::new(Cursor::new(bytes)), Some(length))

@@ -113,13 +113,18 @@ pub(super) fn put(name: &str, text: &str) -> Command {
 
 /// Loads the replicas on the disk of a node that does not run.
 pub(super) fn read_directory(disk: SimulatedDisk) -> Vec<StoredReplica> {
+    let (directory, options) = open_directory(disk);
+    read_replicas(&directory, options).expect("a whole directory")
+}
+
+pub(super) fn open_directory(disk: SimulatedDisk) -> (DataDir, JournalOptions) {
     let directory = DataDir::on_disk(Arc::new(disk)).expect("a directory");
     let options = JournalOptions {
         segment_bytes: SEGMENT_BYTES,
         driver: JournalDriver::Owner,
         ..JournalOptions::default()
     };
-    read_replicas(&directory, options).expect("a whole directory")
+    (directory, options)
 }
 
 /// The keys and values on the disk of a node that does not run, without those in its checkpoints.

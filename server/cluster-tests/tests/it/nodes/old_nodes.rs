@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::sleep;
-use trandb_cluster::node::ExitReason;
+use trandb_cluster::node::{ExitReason, Inheritance};
 use trandb_common::wire::cluster::MemberState;
 use trandb_database::protocol::{CLUSTER_EPOCHS, SUCCESSORS};
 use trandb_storage::{Fsync, disk::SimulatedDisk};
 
-use super::cluster::{Cluster, SHARD, key, name, read_rows, throughout, within};
+use super::cluster::{Cluster, SHARD, key, name, open_directory, read_rows, throughout, within};
 
 pub(super) const SURVIVOR: usize = 0;
 pub(super) const OLD: [usize; 2] = [1, 2];
@@ -65,6 +65,24 @@ async fn old_nodes_rejoin_with_their_writes_in_a_checkpoint() {
         cluster.crash(&[0, 1, 2]);
         let cluster = cluster.run().await;
         assert_eq!(cluster.checkpoints(1).len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn checkpoint_tells_which_keys_the_successor_has_had() {
+    let mut cluster = on_disks().run().await;
+    cluster.write(SURVIVOR, "shared", "v").await;
+    cluster.network.isolate(&[SURVIVOR]);
+    cluster.write(OLD[0], "lost", "v").await;
+    cluster.recover(SURVIVOR, &OLD).await.expect("recovered");
+    cluster.write(SURVIVOR, "later", "v").await;
+    cluster.network.heal();
+    cluster.rejoin(&OLD).await;
+    for at in OLD {
+        let (directory, options) = open_directory(cluster.checkpoints(at).remove(0));
+        let inherited = Inheritance::read(&directory, &options).expect("a checkpoint");
+        assert_eq!(inherited.shards, [SHARD].into());
+        assert_eq!(inherited.keys, [key("shared")].into());
     }
 }
 

@@ -240,7 +240,7 @@ async fn session_beyond_the_size_of_a_transaction_ends_in_several() {
     let marks: Vec<_> = (0..100)
         .map(|number| key(&format!("mark/{number}")))
         .collect();
-    for (count, transactions) in [(7_600, 1), (7_800, 2)] {
+    for (count, transactions) in [(1_000, 1), (1_100, 2)] {
         let id = try_open(database, LONG_TTL).await.expect("a session");
         let keys: Vec<_> = (0..count)
             .map(|number| key(&format!("{number:01024}")))

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use trandb_engine::{Layout, ShardId};
-use trandb_storage::{DataDir, Fsync, Journal, JournalOptions, JournalReplay, OpenError, StreamId};
+use trandb_storage::{
+    DataDir, Fsync, Journal, JournalOptions, JournalReplay, OpenError, ReplayStep, StreamId,
+};
 
 use super::{
     AddressHistory, ENTRIES, NodeDisk, OLD_NODE, REJOIN, SYNCED, UNSYNCED,
@@ -272,7 +274,10 @@ impl StoredGroups {
     }
 
     /// The shard of a stream, or `None` for the members group.
-    fn shard(&mut self, stream: StreamId) -> Result<Option<&mut Replay<Replica>>, InvalidRecord> {
+    pub(super) fn shard(
+        &mut self,
+        stream: StreamId,
+    ) -> Result<Option<&mut Replay<Replica>>, InvalidRecord> {
         let Some(shard) = stream.0.checked_sub(1) else {
             return Ok(None);
         };
@@ -294,18 +299,21 @@ impl StoredGroups {
         mut replay: JournalReplay,
         plan: &BootstrapPlan,
     ) -> Result<(), ReplayError> {
-        let streams = replay.snapshots().into_iter();
-        for stream in streams.filter(|stream| *stream != NODE_STREAM) {
-            let file = replay.open_snapshot(stream)?;
-            match self.shard(stream)? {
-                Some(shard) => shard.load_snapshot(file)?,
-                None => self.members_group.load_snapshot(file)?,
-            }
-        }
-        while let Some(record) = replay.next_record()? {
-            match self.shard(record.stream)? {
-                Some(shard) => shard.apply(record.bytes, &plan.config)?,
-                None => self.members_group.apply(record.bytes, plan)?,
+        while let Some(step) = replay.next_step()? {
+            match step {
+                ReplayStep::Snapshots(streams) => {
+                    for stream in streams.into_iter().filter(|it| *it != NODE_STREAM) {
+                        let file = replay.open_snapshot(stream)?;
+                        match self.shard(stream)? {
+                            Some(shard) => shard.load_snapshot(file)?,
+                            None => self.members_group.load_snapshot(file)?,
+                        }
+                    }
+                }
+                ReplayStep::Record(record) => match self.shard(record.stream)? {
+                    Some(shard) => shard.apply(record.bytes, &plan.config)?,
+                    None => self.members_group.apply(record.bytes, plan)?,
+                },
             }
         }
         Ok(())

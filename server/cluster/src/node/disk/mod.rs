@@ -18,15 +18,17 @@ use crate::{
 
 mod addresses;
 mod first_node;
+mod inheritance;
 mod load;
 mod node_file;
 mod replicas;
 
 pub(super) use addresses::AddressHistory;
 pub use first_node::FirstNode;
+pub use inheritance::Inheritance;
 pub(super) use load::StoredGroups;
 pub use load::{LoadError, StoredNode};
-pub use replicas::{StoredReplica, read_replicas};
+pub use replicas::{StoredReplica, read_replicas, replicas_of};
 
 /// The property of a node's directory that says whether acknowledged entries may be unsynced.
 const ENTRIES: &str = trandb_storage::DataDir::NODE_PROPERTY;
@@ -111,10 +113,12 @@ impl NodeDisk {
     }
 
     /// Lets the next start set the files aside and join the nodes at `addresses`, or fails the journal. Blocks for the disk.
-    pub(super) fn mark_as_old(&self, addresses: &str) {
+    pub(super) fn mark_as_old(&self, addresses: &str, successor: &ClusterMap) {
         let directory = self.journal.directory();
         if let Err(error) = directory.set_property(OLD_NODE, addresses) {
             self.journal.fail(error);
+        } else if let Err(error) = self.store_fetched_map(successor.clone()) {
+            tracing::warn!(%error, "the checkpoint will not show which of its keys the recovery has lost");
         }
     }
 

@@ -4,13 +4,15 @@
 use std::{collections::BTreeSet, mem};
 
 use trandb_engine::{
-    AttemptId, Command, Decision, Finalize, ListQuery, Query, QueryReply, RangeRow, SessionQuery,
-    SessionReply, Shard, ShardId,
+    AttemptId, Command, Decision, Finalize, ListQuery, LogTime, Query, QueryReply, RangeRow,
+    SessionQuery, SessionReply, Shard, ShardId,
 };
-use trandb_storage::{DataDir, Journal, JournalOptions};
+use trandb_storage::{DataDir, Journal, JournalOptions, JournalReplay};
 
 use super::{LoadError, StoredGroups, node_file::NodeFile};
 use crate::{
+    bootstrap::Commitment,
+    cluster_map::ClusterMap,
     group::{Settings, StateMachine as _},
     ids::Epoch,
 };
@@ -21,10 +23,15 @@ pub struct StoredReplica {
     pub shard: ShardId,
     /// The epoch of the replica.
     pub epoch: Epoch,
-    state: Shard,
+    pub(super) state: Shard,
 }
 
 impl StoredReplica {
+    /// The time of the replica's last command.
+    pub fn time(&self) -> LogTime {
+        self.state.clock()
+    }
+
     /// The keys at the time of the replica's last command, without the writes that are in doubt. A key of a session has
     /// at most the session's time to live.
     pub fn rows(&self) -> impl Iterator<Item = RangeRow> {
@@ -74,21 +81,55 @@ pub fn read_replicas(
     directory: &DataDir,
     options: JournalOptions,
 ) -> Result<Vec<StoredReplica>, LoadError> {
+    let groups = read_groups(directory, options, |_, _| {})?;
+    let replicas = groups
+        .into_iter()
+        .flat_map(|(groups, _)| whole_replicas(groups));
+    Ok(finalize_commits(replicas.collect()))
+}
+
+/// The same for the `shards` of a single server.
+pub fn replicas_of(shards: Vec<Option<Shard>>) -> Vec<StoredReplica> {
+    let replicas = (0..).map(ShardId).zip(shards).filter_map(|(shard, state)| {
+        let (epoch, state) = (Epoch::FIRST, state?);
+        Some(StoredReplica {
+            shard,
+            epoch,
+            state,
+        })
+    });
+    finalize_commits(replicas.collect())
+}
+
+/// Replays the directory of a node, after `prepare`. Returns its groups and its map, or `None` if it has no cluster.
+pub(super) fn read_groups(
+    directory: &DataDir,
+    options: JournalOptions,
+    prepare: impl FnOnce(&mut StoredGroups, &mut JournalReplay),
+) -> Result<Option<(StoredGroups, ClusterMap)>, LoadError> {
     let in_directory = |error| LoadError::of_replay(error, directory);
-    let (_journal, replay) = Journal::open(directory, options)?;
-    let Some(commitment) = NodeFile::load(&replay).map_err(in_directory)?.commitment else {
-        return Ok(Vec::new());
+    let (_journal, mut replay) = Journal::open(directory, options)?;
+    let file = NodeFile::load(&replay).map_err(in_directory)?;
+    let Some(Commitment { plan, .. }) = &file.commitment else {
+        return Ok(None);
     };
-    let plan = &commitment.plan;
     let mut groups = StoredGroups::new(plan, &Settings::default());
+    groups.fetched_map = file.fetched_map;
+    prepare(&mut groups, &mut replay);
     groups.replay(replay, plan).map_err(in_directory)?;
+    let map = groups.map(plan);
+    Ok(Some((groups, map)))
+}
+
+/// Applies the whole log of each replica.
+pub(super) fn whole_replicas(groups: StoredGroups) -> impl Iterator<Item = StoredReplica> {
     let slots = (0..).map(ShardId).zip(groups.shards);
-    let replicas = slots.filter_map(|(shard, slot)| {
+    slots.filter_map(|(shard, slot)| {
         let (replica, mut state) = (slot.replica?, Shard::new(0));
         let log = replica.unapplied_commands();
         replica.update_local_state(|replica| {
             for command in log {
-                let _ = replica.apply(&command);
+                replica.apply_unobserved(&command);
             }
             mem::swap(replica.shard_mut(), &mut state);
         });
@@ -98,8 +139,10 @@ pub fn read_replicas(
             epoch,
             state,
         })
-    });
-    let mut replicas: Vec<_> = replicas.collect();
+    })
+}
+
+fn finalize_commits(mut replicas: Vec<StoredReplica>) -> Vec<StoredReplica> {
     let committed: BTreeSet<_> = replicas
         .iter()
         .flat_map(|home| home.state.unfinalized(home.state.clock(), usize::MAX))
@@ -108,5 +151,5 @@ pub fn read_replicas(
     for replica in &mut replicas {
         replica.commit_prepared(|attempt| committed.contains(&attempt));
     }
-    Ok(replicas)
+    replicas
 }

@@ -37,6 +37,8 @@ pub(crate) struct LocalHealth {
     pub(crate) transfers: watch::Sender<BTreeMap<GroupId, Transfer>>,
     /// The nodes of other sides of its database that run, each by its name and address.
     pub(crate) other_sides: watch::Sender<Vec<String>>,
+    /// The other members that have left the cluster for a recovery. They answer no probes.
+    pub(crate) frozen: watch::Sender<Vec<NodeId>>,
     /// Unset until it serves clients.
     pub(crate) traffic: OnceLock<TrafficSource>,
 }
@@ -52,6 +54,7 @@ impl LocalHealth {
             lagging: watch::Sender::default(),
             transfers: watch::Sender::default(),
             other_sides: watch::Sender::default(),
+            frozen: watch::Sender::default(),
             traffic: OnceLock::new(),
         }
     }

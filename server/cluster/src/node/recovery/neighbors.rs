@@ -149,7 +149,7 @@ fn yield_to(
     let seeds: Vec<_> = others.map(|to| to.addr).chain([addr.to_owned()]).collect();
     let seeds = lifecycle.successor.get_or_init(|| seeds.join(" "));
     match (&client.disk, reason) {
-        (Some(disk), ExitReason::Rejoin) => disk.mark_as_old(seeds),
+        (Some(disk), ExitReason::Rejoin) => disk.mark_as_old(seeds, successor),
         (Some(disk), ExitReason::Removed | ExitReason::Superseded(_)) => {
             disk.mark_as_evicted(successor.cluster_epoch());
         }
@@ -231,6 +231,12 @@ impl Context {
                 );
             }
             self.health.other_sides.send_replace(others);
+            let reports = neighbors.iter().filter_map(|it| it.report.as_ref());
+            let frozen =
+                reports.filter(|it| it.is_frozen && it.map.0.cluster() == groups.me().cluster);
+            self.health
+                .frozen
+                .send_replace(frozen.map(|it| it.node).collect());
         }
     }
 

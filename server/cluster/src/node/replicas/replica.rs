@@ -165,6 +165,29 @@ impl Replica {
         }
     }
 
+    /// Applies `command` by `apply`, and tells the node of its effects.
+    fn apply_by(&mut self, command: &Command, apply: impl FnOnce(&mut Shard) -> Reply) -> Reply {
+        let (log_end, counter) = (self.shard.change_log_end(), self.shard.counter());
+        let reply = self.track_memory(apply);
+        self.steady_clock.record(command);
+        if matches!(command.unstamped(), Command::Split(_)) {
+            self.announce_share();
+        } else if let Some(context) = &mut self.context {
+            context.writes += self.shard.counter() - counter;
+        }
+        if let Some(context) = &self.context
+            && self.shard.change_log_end() != log_end
+        {
+            context.changes_logged.notify_waiters();
+        }
+        if let Some(context) = &self.context
+            && has_released_locks(&reply)
+        {
+            context.lock_released.notify_waiters();
+        }
+        reply
+    }
+
     /// Drops the old values that exceed their budget.
     pub(crate) fn shed(&mut self) {
         self.track_memory(Shard::shed_old_values);
@@ -223,25 +246,17 @@ impl StateMachine for Replica {
     type InvalidSnapshot = InvalidSnapshot;
 
     fn apply(&mut self, command: &Command) -> Reply {
-        let (log_end, counter) = (self.shard.change_log_end(), self.shard.counter());
-        let reply = self.track_memory(|shard| shard.apply(command));
-        self.steady_clock.record(command);
-        if matches!(command.unstamped(), Command::Split(_)) {
-            self.announce_share();
-        } else if let Some(context) = &mut self.context {
-            context.writes += self.shard.counter() - counter;
+        self.apply_by(command, |shard| shard.apply(command))
+    }
+
+    fn apply_unobserved(&mut self, command: &Command) {
+        let _ = self.apply_by(command, |shard| {
+            shard.unobserved(|shard| shard.apply(command))
+        });
+        // The old values of a backup have no budget, and no memory is tracked in a replay.
+        if self.context.is_none() {
+            self.shard.drop_values_of_backup();
         }
-        if let Some(context) = &self.context
-            && self.shard.change_log_end() != log_end
-        {
-            context.changes_logged.notify_waiters();
-        }
-        if let Some(context) = &self.context
-            && has_released_locks(&reply)
-        {
-            context.lock_released.notify_waiters();
-        }
-        reply
     }
 
     fn command_bytes(command: &Command) -> usize {

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, iter, num::NonZeroU16, sync::Arc};
 
 use tokio::sync::watch;
 use trandb_database::{
-    ceiling::{Booking, MARGIN_REQUEST_BYTES_MAX},
+    ceiling::{Booking, COPIES_PER_REQUEST, MARGIN_REQUEST_BYTES_MAX},
     log_space::reserve_divisor,
     memory::MemoryReport,
 };
@@ -89,7 +89,12 @@ impl AdmissionControl {
         group: &RaftGroup<Replica>,
         command: &Command,
     ) -> Result<Booking, RouteError> {
-        let mut size = booked_size(command, Shard::command_bytes(command) as u64);
+        let mut size = Shard::command_bytes(command) as u64;
+        if command.deletes_ranges() {
+            let work = group.read_with(|replica| replica.shard().deletion_work(command));
+            size += (work / COPIES_PER_REQUEST).min(MARGIN_REQUEST_BYTES_MAX);
+        }
+        size = booked_size(command, size);
         if Shard::appended_keys(command).next().is_some() {
             size += group.read_with(|replica| replica.shard().copied_bytes(command));
         }
@@ -136,8 +141,8 @@ impl AdmissionControl {
     }
 }
 
-/// The size with which a `command` of `bytes` is booked. One without values must fit even at the ceiling: a session ends
-/// by one transaction, however many keys it has.
+/// The size with which a `command` of `bytes` is booked. One without values must fit even at the ceiling, so that
+/// deletions go on.
 pub(crate) fn booked_size(command: &Command, bytes: u64) -> u64 {
     if Shard::writes_values(command) {
         bytes

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout_at};
-use trandb_database::clock::Clock;
+use trandb_database::{clock::Clock, protocol::BOUNDED_DELETIONS};
 use trandb_engine::{
     Annotation, Command, Decisions, GateRequest, ListQuery, LogTime, Query, ShardId, ViewRead,
 };
@@ -17,6 +17,7 @@ use super::{
     time_jumps,
 };
 use crate::{
+    cluster_map::ClusterMap,
     group::{RaftGroup, ReadError},
     limits::READ_ATTEMPT_TIMEOUT,
     node::{
@@ -262,7 +263,10 @@ impl LocalReplicas {
             Annotation::Stamp(self.clock.stamp_after(end))
         });
         let steady = self.steady_time(group, &command, deadline).await?;
-        let annotations = [room, stamp, steady.map(Annotation::Steady)];
+        let may_delete = command.deletes_ranges() || matches!(command, Command::Batch(_));
+        let bound = (may_delete && self.groups.map(ClusterMap::protocol) >= BOUNDED_DELETIONS)
+            .then_some(Annotation::BoundedDeletion);
+        let annotations = [room, stamp, steady.map(Annotation::Steady), bound];
         Ok(command.annotated(annotations.into_iter().flatten()))
     }
 

@@ -178,7 +178,13 @@ impl Context {
             departing: (map.departing().iter())
                 .map(|(node, info)| member(*node, info, MemberState::Up))
                 .collect(),
-            problems: find_problems(map, &peers, &own, &groups, self.recovery_problems(map)),
+            problems: find_problems(
+                map,
+                &peers,
+                &own,
+                &groups,
+                self.recovery_problems(map, &peers),
+            ),
             checkpoints: (peers.reports.values().chain([&own]))
                 .flat_map(|it| {
                     (it.checkpoints.iter()).map(|path| (node_name(map, it.node), path.clone()))
@@ -190,14 +196,22 @@ impl Context {
         })
     }
 
-    /// The problems that only this node reports.
-    fn recovery_problems(&self, map: &ClusterMap) -> [Option<ProblemKind>; 2] {
-        let others = self.health.other_sides.borrow();
-        let is_unfinished = self.groups.is_frozen() || map.is_settling();
-        [
-            (!others.is_empty()).then(|| ProblemKind::OtherCluster(others.join(", "))),
-            is_unfinished.then_some(ProblemKind::RecoveryUnfinished),
-        ]
+    /// The problems that no report of a probe has.
+    fn recovery_problems(
+        &self,
+        map: &ClusterMap,
+        peers: &PeerHealth,
+    ) -> Vec<(NodeId, ProblemKind)> {
+        let (me, others) = (self.groups.node, self.health.other_sides.borrow());
+        let two_sides =
+            (!others.is_empty()).then(|| (me, ProblemKind::OtherCluster(others.join(", "))));
+        let mut frozen = self.health.frozen.borrow().clone();
+        frozen.retain(|node| peers.suspects.contains(node) && !map.is_old(*node));
+        frozen.extend((self.groups.is_frozen() || map.is_settling()).then_some(me));
+        let unfinished = frozen
+            .into_iter()
+            .map(|node| (node, ProblemKind::RecoveryUnfinished));
+        two_sides.into_iter().chain(unfinished).collect()
     }
 
     /// Whether this node or another one knows an active leader of `shard`.
@@ -254,7 +268,7 @@ fn find_problems(
     peers: &PeerHealth,
     own: &HealthReport,
     groups: &[GroupStatus],
-    local: [Option<ProblemKind>; 2],
+    local: Vec<(NodeId, ProblemKind)>,
 ) -> Vec<NodeProblem> {
     let reports = peers.reports.values().chain([own]);
     let responds = |node: &NodeId| reports.clone().any(|report| report.node == *node);
@@ -286,7 +300,7 @@ fn find_problems(
         .cut_links()
         .filter_map(|(from, to)| Some((from, ProblemKind::CutOff(map.info(to)?.name.clone()))));
     let all = reported
-        .chain(local.into_iter().flatten().map(|kind| (own.node, kind)))
+        .chain(local)
         .chain(cut_off)
         .chain(lagging)
         .chain(failed)

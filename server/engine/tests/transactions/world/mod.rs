@@ -36,10 +36,10 @@ use std::{
 
 use trandb_common::{Key, KeyRange, SessionId, limits::OUTCOME_BYTES_MAX};
 use trandb_engine::{
-    AttemptId, Call, Command, Condition, Coordinator, Effect, Input, ListQuery, LogTime, Mutation,
-    Query, QueryReply, ReadReply, Refusal, Reply, Resolver, SessionQuery, SessionReply, Shard,
-    ShardId, Step, TimedWrite, Transaction, TransactionId, TransactionOutcome, ValidTransaction,
-    route,
+    Annotation, AttemptId, Call, Command, Condition, Coordinator, Effect, Input, Limit, ListQuery,
+    LogTime, Mutation, Query, QueryReply, ReadReply, Refusal, Reply, Resolver, SessionQuery,
+    SessionReply, Shard, ShardId, Step, TimedWrite, Transaction, TransactionId, TransactionOutcome,
+    ValidTransaction, route,
 };
 
 pub(crate) use self::{
@@ -287,6 +287,10 @@ impl World {
             .iter()
             .filter_map(|key| Some((key.clone(), deadline(shard, key)?)))
             .collect();
+        let bound = command
+            .deletes_ranges()
+            .then_some(Annotation::BoundedDeletion);
+        let command = &command.clone().annotated(bound);
         let reply = shard.apply(command);
         for (key, before) in deadlines {
             if before <= shard.clock() && deadline(shard, &key) != Some(before) {
@@ -300,7 +304,10 @@ impl World {
         if let Some(replica) = self.replicas.get_mut(&id) {
             let bytes = postcard::to_vec(command).expect("encoded");
             let decoded = postcard::from_bytes(&bytes).expect("decoded");
-            assert_eq!(replica.apply(&decoded), reply, "the reply of a replica");
+            let other = replica.unobserved(|replica| replica.apply(&decoded));
+            let bytes = postcard::to_vec(&reply).expect("encoded").len();
+            let lacks_rows = Limit::RetainedResultBytes.is_exceeded_by(2 * bytes as u64);
+            assert!(other == reply || lacks_rows, "the reply of a replica");
         }
         reply
     }

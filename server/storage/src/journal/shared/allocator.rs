@@ -13,7 +13,7 @@ use super::{
     },
     Shared, lock,
 };
-use crate::{JournalFailed, StreamId, disk::is_full};
+use crate::{JournalFailed, StreamId, disk::is_shortage};
 
 /// Time after which allocation is tried again on a full disk, and the files are looked for again.
 const ALLOCATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +52,8 @@ impl Shared {
     pub(super) fn record_end(&self) -> Result<(), JournalFailed> {
         // No earlier end can overwrite a later one.
         let _one_at_a_time = lock(&self.maintenance);
-        self.record_extent(LOG_END, self.durable())
+        self.allocations
+            .run(|| self.record_extent(LOG_END, self.durable()))
     }
 
     pub(crate) fn release(&self, stream: StreamId, from: u64, has_snapshot: bool) {
@@ -142,10 +143,12 @@ impl Shared {
         let (disk, name) = (self.disk(), segment_name(number));
         self.allocations
             .run(|| disk.remove(&name).and_then(|()| disk.sync_dir("log")))
+            // A segment that returns after a crash is deleted again.
+            .or_else(|e| if is_shortage(&e) { Ok(()) } else { Err(e) })
             .map_err(|e| self.fail("delete", &name, e))
     }
 
-    /// Allocates an empty segment. Returns `false` if the disk has no space for it.
+    /// Allocates an empty segment. Returns `false` if space or a file descriptor is lacking.
     fn add_spare(&self, number: u64, old: Option<u64>) -> Result<bool, JournalFailed> {
         let spare = match allocate(
             self.disk(),
@@ -155,7 +158,7 @@ impl Shared {
             self.segment_bytes,
         ) {
             Ok(segment) => Some(segment),
-            Err(error) if is_full(&error) => None,
+            Err(error) if is_shortage(&error) => None,
             Err(error) => return Err(self.fail("allocate", &segment_name(number), error)),
         };
         let is_added = spare.is_some();

@@ -11,16 +11,16 @@ use super::record::{Record, SlotState, SnapshotHeader};
 use crate::{
     codec::{InvalidRecord, decode_record},
     group::{
-        Restart, Settings, StateLifecycle, StateMachine,
+        LogPosition, Restart, Settings, StateLifecycle, StateMachine,
         raft::{
             state::{
                 entry_format::{Entry, load_entry},
                 replica_state::ReplicaState,
             },
-            types::{LogId, log_id},
+            types::{LogId, log_id, position},
         },
     },
-    ids::GroupId,
+    ids::{Epoch, GroupId},
 };
 
 /// The reason why a replica cannot be rebuilt.
@@ -42,6 +42,8 @@ pub struct Replay<S: StateMachine> {
     pub slot: SlotState,
     /// Its replica.
     pub replica: Option<ReplicaState<S>>,
+    /// In this epoch, the entries after this position are left out.
+    pub last_wanted: Option<(Epoch, LogPosition)>,
 }
 
 impl<S: StateMachine> Replay<S> {
@@ -52,6 +54,7 @@ impl<S: StateMachine> Replay<S> {
             settings: settings.clone(),
             slot: SlotState::UNUSED,
             replica: None,
+            last_wanted: None,
         }
     }
 
@@ -153,7 +156,9 @@ impl<S: StateMachine> Replay<S> {
         let unapplied = machine.last_applied().next_index();
         for entry in entries {
             let entry = load_entry::<S>(entry)?;
-            if entry.log_id.index() >= unapplied {
+            let is_unwanted =
+                |(epoch, last)| epoch == replica.epoch() && position(&entry.log_id) > last;
+            if entry.log_id.index() >= unapplied && !self.last_wanted.is_some_and(is_unwanted) {
                 log.replay_entry(entry)
                     .map_err(|_| InvalidRecord::Malformed)?;
             }

@@ -11,7 +11,7 @@ use crate::{
         raft::{
             disk::{record::Record, store::GroupStore},
             settings::Settings,
-            types::{EntryOf, SnapshotMeta, VoteOf, log_id},
+            types::{EntryOf, SnapshotMeta, VoteOf, log_id, position},
         },
     },
     ids::{Epoch, GroupId, NodeId},
@@ -82,6 +82,11 @@ impl<S: StateMachine> ReplicaState<S> {
     /// The epoch of the replica.
     pub fn epoch(&self) -> Epoch {
         self.epoch
+    }
+
+    /// The position of the last applied entry.
+    pub fn last_applied(&self) -> Option<LogPosition> {
+        self.machine.last_applied().as_ref().map(position)
     }
 
     /// Reads the applied state.

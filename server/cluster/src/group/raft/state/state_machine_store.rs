@@ -49,12 +49,19 @@ pub(in crate::group::raft) struct AppliedState<S> {
 }
 
 impl<S: StateMachine> AppliedState<S> {
-    fn apply(&mut self, entry: &EntryOf) -> Option<S::Reply> {
+    /// Returns the reply to a command, if it `is_awaited`.
+    fn apply(&mut self, entry: &EntryOf, is_awaited: bool) -> Option<S::Reply> {
         let id = entry.log_id();
         self.last_applied = Some(id);
         let reply = match &entry.payload {
             EntryPayload::Blank => None,
-            EntryPayload::Normal(proposal) => Some(self.state.apply(&proposal.command::<S>())),
+            EntryPayload::Normal(proposal) if is_awaited => {
+                Some(self.state.apply(&proposal.command::<S>()))
+            }
+            EntryPayload::Normal(proposal) => {
+                self.state.apply_unobserved(&proposal.command::<S>());
+                None
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(id), membership.clone());
                 None
@@ -111,7 +118,7 @@ impl<S: StateMachine> StateMachineStore<S> {
         applied.generation += 1;
         for entry in log {
             if Some(entry.log_id()) > applied.last_applied {
-                let _ = applied.apply(entry);
+                let _ = applied.apply(entry, false);
             }
         }
         let membership = Membership::new(vec![BTreeSet::from([me])], BTreeMap::from([(me, addr)]));
@@ -136,7 +143,7 @@ impl<S: StateMachine> StateMachineStore<S> {
     pub(in crate::group::raft) fn replay(&self, entries: &[EntryOf]) {
         let mut applied = self.write();
         for entry in entries {
-            let _ = applied.apply(entry);
+            let _ = applied.apply(entry, false);
         }
     }
 
@@ -248,8 +255,9 @@ impl<S: StateMachine> Machine for StateMachineStore<S> {
 
     fn apply(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let replies: Vec<_> = self.update(|applied| {
-            // A reply that nobody awaits is dropped at once: that of an append has the whole value.
-            let apply = |(entry, responder)| Some(applied.apply(&entry)).zip(responder);
+            let apply = |(entry, responder): EntryResponder<TypeConfig>| {
+                Some(applied.apply(&entry, responder.is_some())).zip(responder)
+            };
             batch.into_iter().filter_map(apply).collect()
         })?;
         for (reply, responder) in replies {
