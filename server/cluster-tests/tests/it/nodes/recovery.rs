@@ -184,6 +184,18 @@ async fn frozen_node_serves_nothing_until_the_recovery_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn serving_nodes_name_a_frozen_one() {
+    let cluster = Cluster::new(3).run().await;
+    cluster.node(1).freeze().await;
+    cluster.write(0, "k", "v").await;
+    let expected = [format!("{} recovery_unfinished", name(1))];
+    within(40, "the status names it", || {
+        cluster.problems(0) == expected
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn mark_of_an_overtaken_survivor_counts_as_frozen() {
     let mut cluster = Cluster::new(1).on_disks(Fsync::Always).run().await;
     cluster.write(0, "k", "kept").await;

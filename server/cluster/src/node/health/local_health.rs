@@ -37,7 +37,7 @@ pub(crate) struct LocalHealth {
     pub(crate) transfers: watch::Sender<BTreeMap<GroupId, Transfer>>,
     /// The nodes of other sides of its database that run, each by its name and address.
     pub(crate) other_sides: watch::Sender<Vec<String>>,
-    /// The other members that have left the cluster for a recovery. They answer no probes.
+    /// The other members that have left the cluster for a recovery.
     pub(crate) frozen: watch::Sender<Vec<NodeId>>,
     /// Unset until it serves clients.
     pub(crate) traffic: OnceLock<TrafficSource>,

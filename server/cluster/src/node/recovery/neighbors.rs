@@ -209,7 +209,7 @@ pub(in crate::node) async fn check_restart(
 }
 
 impl Context {
-    /// Looks at the seeds and the members that answer no probes, until the node stops.
+    /// Looks at the seeds and the members that answer no probes or lag, until the node stops.
     pub(in crate::node) async fn watch_neighbors(self: Arc<Self>) {
         let groups = &self.groups;
         while self.lifecycle.next_round(ROUND_INTERVAL).await && !self.lifecycle.must_exit() {
@@ -221,6 +221,9 @@ impl Context {
             let mut addresses: BTreeSet<_> = listed.chain(self.config.seeds.clone()).collect();
             addresses
                 .retain(|it| *it != groups.info.peer_addr && up.iter().all(|to| to.addr != *it));
+            // A node that has frozen for a recovery answers probes, and only lags.
+            let lagging = up.iter().filter(|to| self.is_lagging(to.node));
+            addresses.extend(lagging.map(|to| to.addr.clone()));
             let neighbors = Neighbor::find_all(&self.client, Vec::from_iter(addresses)).await;
             let has_majority = 2 * (up.len() + 1) > groups.map(|map| map.members().len());
             let others = self.meet(&neighbors, has_majority).await;
@@ -238,6 +241,12 @@ impl Context {
                 .frozen
                 .send_replace(frozen.map(|it| it.node).collect());
         }
+    }
+
+    fn is_lagging(&self, node: NodeId) -> bool {
+        let (peers, own) = (self.peer_health.borrow(), self.health.lagging.borrow());
+        let mut reports = peers.reports.values();
+        own.contains_key(&node) || reports.any(|it| it.obstacles.lagging.contains_key(&node))
     }
 
     /// Adopts or yields to a successor among `neighbors`. Otherwise returns the nodes of other sides that are to be

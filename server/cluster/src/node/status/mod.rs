@@ -178,13 +178,7 @@ impl Context {
             departing: (map.departing().iter())
                 .map(|(node, info)| member(*node, info, MemberState::Up))
                 .collect(),
-            problems: find_problems(
-                map,
-                &peers,
-                &own,
-                &groups,
-                self.recovery_problems(map, &peers),
-            ),
+            problems: find_problems(map, &peers, &own, &groups, self.recovery_problems(map)),
             checkpoints: (peers.reports.values().chain([&own]))
                 .flat_map(|it| {
                     (it.checkpoints.iter()).map(|path| (node_name(map, it.node), path.clone()))
@@ -197,16 +191,12 @@ impl Context {
     }
 
     /// The problems that no report of a probe has.
-    fn recovery_problems(
-        &self,
-        map: &ClusterMap,
-        peers: &PeerHealth,
-    ) -> Vec<(NodeId, ProblemKind)> {
+    fn recovery_problems(&self, map: &ClusterMap) -> Vec<(NodeId, ProblemKind)> {
         let (me, others) = (self.groups.node, self.health.other_sides.borrow());
         let two_sides =
             (!others.is_empty()).then(|| (me, ProblemKind::OtherCluster(others.join(", "))));
         let mut frozen = self.health.frozen.borrow().clone();
-        frozen.retain(|node| peers.suspects.contains(node) && !map.is_old(*node));
+        frozen.retain(|node| !map.is_old(*node));
         frozen.extend((self.groups.is_frozen() || map.is_settling()).then_some(me));
         let unfinished = frozen
             .into_iter()
@@ -282,6 +272,7 @@ fn find_problems(
                 .flat_map(|group| not_rebuilt(map, group))
                 .filter(|(node, _)| responds(node)),
         )
+        .filter(|(node, _)| !local.contains(&(*node, ProblemKind::RecoveryUnfinished)))
         .collect();
     let transfers = reports.clone().flat_map(|report| &report.transfers);
     let failed = transfers.filter(|(_, transfer)| transfer.has_failed);
