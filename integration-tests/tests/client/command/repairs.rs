@@ -69,10 +69,17 @@ fn only_replace_undoes_a_newer_write() {
 fn repair_revives_no_expired_key() {
     let shell = Shell::with(["p/stays"]);
     shell.ok("put p/code 1 --ttl 1s");
+    shell.ok("put p/paid 1 --ttl 1s");
     let backup = backup_of(&shell);
+    shell.ok("put p/paid 2");
     shell.ok("delete p/stays");
+    #[expect(clippy::disallowed_methods, reason = "the test has no runtime")]
     std::thread::sleep(std::time::Duration::from_millis(1_100));
-    assert_eq!(repair(&shell, &backup, "p/"), Ok([1, 0, 0, 0, 0]));
+    assert_eq!(
+        repair(&shell, &backup, "p/ --if-absent"),
+        Ok([1, 0, 0, 0, 1])
+    );
+    assert_eq!(repair(&shell, &backup, "p/ --replace"), Ok([0, 0, 1, 1, 0]));
 }
 
 #[test]

@@ -30,6 +30,8 @@ fn lines_from_a_pipe_run_until_the_first_failure() {
         shell.feed("shell --json", "count\nexit\ncount").stdout,
         "{\"count\":2}\n"
     );
+    let ran = shell.feed("shell", &"x".repeat((1 << 20) + 1));
+    assert!(ran.stderr.contains("a line has at most"));
     let ran = shell.feed("shell", "\nget 'a");
     assert_eq!(ran.stderr, "error: line 2: a quote is not closed\n");
 }

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem,
     path::Path,
     time::Duration,
 };
@@ -63,6 +64,8 @@ struct Differences {
     changed: Vec<Write>,
     surplus: Vec<Write>,
     equal: u64,
+    /// The missing keys whose saved time to live has run out.
+    expired: u64,
     /// The memory of the present values that `changed` and `surplus` would free.
     freed_bytes: u64,
 }
@@ -76,6 +79,7 @@ struct Report {
     unchanged: u64,
     /// The keys that differ from the backup, and stay.
     kept: u64,
+    expired: u64,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
@@ -107,6 +111,8 @@ pub(super) async fn repair(
     let (saved, has_keys) = read(origin, &scope, options).await?;
     let Summary { time, taken_at, .. } = origin.summary();
     let mut found = compare(client, &scope, saved, Time::now().since(time)).await?;
+    // The times to live in a mirror's backup have run until that backup, also if the mirror has lagged.
+    found.age_by(Time::now().since(origin.time()));
     let kept = found.keep_newer(options, &taken_at)?;
     // A file or a moment without keys may be meant to undo their creation, if the user has named it.
     let is_named = notes.from.is_none() || options.at.is_some() && origin.place().is_some();
@@ -147,6 +153,7 @@ pub(super) async fn repair(
         deleted: count(&found.surplus),
         unchanged: found.equal,
         kept,
+        expired: found.expired,
         dry_run: options.dry_run,
     };
     if skipped.is_empty() {
@@ -228,6 +235,20 @@ impl<'a> Scope<'a> {
 }
 
 impl Differences {
+    /// Counts `age` against each saved time to live. A key that has expired by then is one that the backup lacks.
+    fn age_by(&mut self, age: Duration) {
+        for writes in [&mut self.missing, &mut self.changed] {
+            for (write, version) in mem::take(writes) {
+                let key = write.key().clone();
+                match aged(&write, age) {
+                    Some(write) => writes.push((write, version)),
+                    None if version.is_none() => self.expired += 1,
+                    None => self.surplus.push((Mutation::Delete { key }, version)),
+                }
+            }
+        }
+    }
+
     /// Drops the writes to changed and added keys, unless the `options` allow them. Returns their number.
     fn keep_newer(&mut self, options: &Restore, taken_at: &str) -> Result<u64, Failure> {
         let (changed, added) = (count(&self.changed), count(&self.surplus));
@@ -395,8 +416,9 @@ async fn compare(
             let bytes = memory_bytes(&key, present.len());
             match saved.remove(&key) {
                 Some((value, ttl)) if present != value.as_bytes() => {
-                    let write = aged(Mutation::put(key, value, ttl), age);
-                    found.changed.push((write, version));
+                    found
+                        .changed
+                        .push((Mutation::put(key, value, ttl), version));
                     found.freed_bytes += bytes;
                 }
                 Some((_, ttl)) if has_only_aged(ttl, entry.ttl, age) => found.equal += 1,
@@ -420,31 +442,26 @@ async fn compare(
         if of_sessions.contains(&key) {
             found.equal += 1;
         } else {
-            found
-                .changed
-                .push((aged(Mutation::SetTtl { key, ttl }, age), version));
+            found.changed.push((Mutation::SetTtl { key, ttl }, version));
         }
     }
     let missing = saved
         .into_iter()
-        .map(|(key, (value, ttl))| (aged(Mutation::put(key, value, ttl), age), None));
-    found.missing = missing
-        .filter(|(write, _)| write.value().is_some())
-        .collect();
+        .map(|(key, (value, ttl))| (Mutation::put(key, value, ttl), None));
+    found.missing = missing.collect();
     Ok(found)
 }
 
-/// Shortens the time to live of `write` by `age`. If that time has run out, the key is deleted instead.
-fn aged(write: Mutation, age: Duration) -> Mutation {
-    let Some(left) = write.ttl().map(|ttl| ttl.left_after(age)) else {
-        return write;
+/// Shortens the time to live of `write` by `age`. Returns `None` if that time has run out.
+fn aged(write: &Mutation, age: Duration) -> Option<Mutation> {
+    let Some(saved) = write.ttl() else {
+        return Some(write.clone());
     };
-    let key = write.key().clone();
-    match (left, write.value()) {
-        (None, _) => Mutation::Delete { key },
-        (ttl, Some(value)) => Mutation::put(key, value.clone(), ttl),
-        (ttl, None) => Mutation::SetTtl { key, ttl },
-    }
+    let (key, ttl) = (write.key().clone(), Some(saved.left_after(age)?));
+    Some(match write.value() {
+        Some(value) => Mutation::put(key, value.clone(), ttl),
+        None => Mutation::SetTtl { key, ttl },
+    })
 }
 
 /// Commits `writes`. Removes those whose keys have changed since the comparison, and returns these keys.
@@ -500,9 +517,11 @@ impl Report {
             "restored"
         };
         let kept = (self.kept > 0).then(|| format!(", {} newer ones kept", self.kept));
-        let (created, kept) = (format_key_count(self.created), kept.unwrap_or_default());
+        let expired = (self.expired > 0).then(|| format!(", {} expired since", self.expired));
+        let (created, expired) = (format_key_count(self.created), expired.unwrap_or_default());
+        let kept = kept.unwrap_or_default();
         format!(
-            "{verb} the prefix as of {}: {created} created, {} replaced, {} deleted, {} unchanged{kept}",
+            "{verb} the prefix as of {}: {created} created, {} replaced, {} deleted, {} unchanged{kept}{expired}",
             self.taken_at, self.replaced, self.deleted, self.unchanged
         )
     }
