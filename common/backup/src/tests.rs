@@ -43,6 +43,16 @@ fn any_split_gives_the_same_blocks() {
 }
 
 #[test]
+fn block_with_too_many_keys_is_refused() {
+    for (keys, is_valid) in [(1_024, true), (1_025, false)] {
+        let (mut encoder, header) = Encoder::begin(42);
+        let block = encoder.block(vec![blocks()[0][0].clone(); keys]);
+        let bytes = [header, block, encoder.end()].concat();
+        assert_eq!(decode(&bytes, 4_096).is_ok(), is_valid);
+    }
+}
+
+#[test]
 fn stored_format_1_opens() {
     let (_, stored) = decode(include_bytes!("../formats/1.backup"), 64).unwrap();
     let mut expected = blocks().concat();

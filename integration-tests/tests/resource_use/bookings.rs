@@ -93,6 +93,30 @@ fn calls_and_their_entries_take_only_what_they_have_booked() {
     assert!(excesses.is_empty(), "{}", excesses.join("\n"));
 }
 
+/// A backup needs the old deadlines, but no copies of the values.
+#[test]
+fn renewals_during_a_backup_take_only_what_they_have_booked() {
+    let rng = &mut Rng::with_seed(1);
+    let stored = Load {
+        keys: 1_000,
+        value_bytes: 16_000,
+        ..draw_shape(rng)
+    };
+    let mut server = CountedServer::new(rng);
+    server.stock(&stored, None);
+    let backup = server.stall_backup();
+    let (seconds, is_held) = (60, false);
+    let renew = |number| Write::SetTtl(stored.key(number), Some(Ttl { seconds, is_held }));
+    let call = Call::Commit(Transaction {
+        writes: (0..stored.keys).map(renew).collect(),
+        ..Transaction::default()
+    });
+    let response = server.call(&Request { call, token: None }.to_http(), rng);
+    assert_eq!(response.map(|it| it.status().as_u16()), Some(200));
+    server.end(backup);
+    assert_eq!(server.into_excesses(), [""; 0]);
+}
+
 /// Attaches the keys of `load` to one session of a minute, as far as it has room.
 fn stock_session(server: &mut CountedServer, load: &Load) {
     let mut send = |call: Call| {

@@ -141,7 +141,7 @@ impl CountedServer {
     pub(crate) fn stock(&mut self, load: &Load, ttl: Option<Ttl>) {
         let value = Value::copy_from(&load.value()).expect("legal");
         let ttl = ttl.map(|it| it.seconds.try_into().expect("legal"));
-        let step = (MIB as usize / load.value_bytes).clamp(1, 1_000);
+        let step = ((1 << 20) / load.value_bytes).clamp(1, 1_000);
         for first in (0..load.keys).step_by(step) {
             let key = |number| Key::new(&load.key(number)).expect("legal");
             let keys = (first..load.keys.min(first + step)).map(key);
@@ -205,6 +205,20 @@ impl CountedServer {
         self.replicate();
     }
 
+    /// Begins a backup, and reads none of it.
+    pub(crate) fn stall_backup(&mut self) -> impl Sized + use<> {
+        let request = Request::get("/backup").body(Bytes::new()).expect("legal");
+        let response = self.runtime.block_on(self.begin(&request));
+        assert_eq!(response.status(), 200);
+        self.replicate();
+        response
+    }
+
+    pub(crate) fn end(&self, response: impl Sized) {
+        let _runtime = self.runtime.enter();
+        drop(response);
+    }
+
     /// Offers a request more and more room, until the server accepts it. No try may take more than its room. Returns the
     /// response, if that is small.
     pub(crate) fn call(
@@ -235,7 +249,7 @@ impl CountedServer {
             let response = response?;
             let is_cut = response.body().len() == CHUNK_BYTES;
             if !is_within || !matches!(response.status().as_u16(), 503 | 507) {
-                return Some(response).filter(|_| !is_cut);
+                return (!is_cut).then_some(response);
             }
             room = (room + room / 2).max(rng.u64(128 * KIB..192 * KIB));
         }

@@ -123,7 +123,7 @@ pub enum Command {
         directory: std::path::PathBuf,
         /// The folder for the files; no file is replaced
         output: std::path::PathBuf,
-        /// Also write the keys of a checkpoint that its cluster has had, and may have deleted since
+        /// Also write the keys of a checkpoint with which the recovered cluster began
         #[arg(long)]
         all: bool,
     },

@@ -413,9 +413,7 @@ impl Shard {
             }
             Command::Split(step) => self.split_step(step),
             Command::Accounted(room, command) => self.apply_accounted(*room, command, Self::apply),
-            Command::Annotated(annotations, command) => {
-                self.apply_annotated(annotations, command, Self::apply)
-            }
+            Command::Annotated(all, command) => self.apply_annotated(all, command, Self::apply),
             Command::Noted(note, command) => self.apply_noted(note, command),
         }
     }

@@ -186,8 +186,8 @@ pub fn conflict(detail: &str, failed: Vec<FailedCheck>) -> Rejection {
 pub(crate) fn too_many_keys(place: Option<Place>) -> Problem {
     let detail = format!(
         "A range that a transaction reads may have at most {RANGE_KEYS_MAX} keys. Its deleted ranges may have as many \
-         together, of at most 1 MiB. This request changed nothing. Read in pages with `limit`, or delete in steps \
-         with DELETE /keys."
+         together, whose names take at most 1 MiB. This request changed nothing. Read in pages with `limit`, or \
+         delete in steps with DELETE /keys."
     );
     Problem {
         at: place.map(|place| place.to_string()),

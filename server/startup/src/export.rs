@@ -32,7 +32,7 @@ struct Contents {
 }
 
 /// Writes one export for each replica in `directory` into the folder `output`, and prints its name. Writes in doubt
-/// get a file of their own. A checkpoint gives only the keys that its cluster has never had, unless `all` is set.
+/// get a file of their own. A checkpoint gives only the keys that the recovery has lost, unless `all` is set.
 ///
 /// # Errors
 ///

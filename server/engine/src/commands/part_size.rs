@@ -28,14 +28,15 @@ impl PartSize {
         }
     }
 
-    /// For a size of deleted ranges alone: the index of the range with which they are too large for one transaction.
+    /// For a size of deleted ranges alone: the index of a range to blame, if they are too large for one transaction.
     pub fn excess_deletion(&self) -> Option<usize> {
         let mut count = 0;
         let has_too_many = self.keys.iter().position(|keys| {
             count += keys;
             Limit::RangeKeys.is_exceeded_by(count)
         });
-        has_too_many.or((self.key_bytes() > DELETED_KEY_BYTES_MAX as u64).then_some(0))
+        let largest = (0..self.keys.len()).max_by_key(|index| self.keys[*index]);
+        has_too_many.or(largest.filter(|_| self.key_bytes() > DELETED_KEY_BYTES_MAX as u64))
     }
 
     /// For a size of deleted ranges alone: the memory that their deletion takes, in bytes.

@@ -1,6 +1,6 @@
 //! Estimates of a shard's memory, and of the memory that a command adds.
 
-use trandb_common::{Key, limits};
+use trandb_common::{Key, Value, limits};
 
 use super::Shard;
 use crate::{
@@ -198,7 +198,7 @@ impl Shard {
     pub fn copied_bytes(&self, command: &Command) -> u64 {
         let bytes = |append: &Mutation| {
             let old = self.entries.get(append.key());
-            old.map_or(0, |it| it.value.len()) + append.value().map_or(0, |it| it.len())
+            old.map_or(0, |it| it.value.len()) + append.value().map_or(0, Value::len)
         };
         Self::appends(command).map(bytes).sum::<usize>() as u64
     }

@@ -172,18 +172,24 @@ impl OwnedEntry {
 pub(crate) struct BeforeImage {
     entry: OwnedEntry,
     deadline: Option<LogTime>,
-    /// Whether the present entry has the same large value, which then takes no memory here.
-    pub(crate) shares_value: bool,
+    /// Whether only the deadline has changed. The image then has no copy of the value.
+    pub(crate) lacks_value: bool,
 }
 
 impl BeforeImage {
     /// The image of `entry` before a change that `keeps_value`, or not.
     pub(crate) fn new(entry: Entry<'_>, keeps_value: bool) -> Self {
+        let without_value = Entry::packed(entry.key, &[], entry.counter);
         Self {
-            entry: entry.to_owned_entry(),
+            entry: if keeps_value { without_value } else { entry }.to_owned_entry(),
             deadline: entry.deadline,
-            shares_value: keeps_value && entry.shared.is_some(),
+            lacks_value: keeps_value,
         }
+    }
+
+    /// Takes the value from a later image of the key.
+    pub(crate) fn complete(&mut self, later: Self) {
+        (self.entry, self.lacks_value) = (later.entry, later.lacks_value);
     }
 }
 
@@ -196,7 +202,7 @@ impl<'a> From<&'a BeforeImage> for Entry<'a> {
 impl MemorySize for BeforeImage {
     fn bytes(&self) -> u64 {
         let OwnedEntry { key, value, .. } = &self.entry;
-        entry_bytes(key, if self.shares_value { 0 } else { value.len() })
+        entry_bytes(key, value.len())
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Every view starts a *generation*. The first change of a key goes into the newest generation whose prefix has the
 //! key. A view thus finds a key in the first generation, from its own on, that has an image of it. If there is none,
-//! the key is unchanged. A generation that ends hands its images down to the older ones.
+//! the key is unchanged. A generation that ends hands its images down to the older ones. A new deadline leaves an image
+//! without the value, which is that of a later image or the present one.
 //!
 //! The images have a budget. Beyond it the oldest views are lost, unless the largest generation is that of a loop. It
 //! then drops its images in the order of the loop, and only the reads that need them fail. So a loop may rewrite all the
@@ -110,8 +111,8 @@ pub(crate) enum Change {
     Removal,
 }
 
-/// A changed key, with its entry at the moment of a view.
-pub(crate) type Image<'a> = (&'a Key, Option<Entry<'a>>);
+/// A changed key with its image; `None` if the view lacks the key.
+pub(crate) type Image<'a> = (&'a Key, Option<&'a BeforeImage>);
 
 fn image_bytes(key: &Key, image: Option<&BeforeImage>) -> u64 {
     IMAGE_BYTES + image.map_or_else(|| entry_bytes(key, 0), BeforeImage::bytes)
@@ -207,7 +208,7 @@ impl Generations {
                 self.insert(
                     heir,
                     key,
-                    image.as_ref().is_some_and(|it| it.shares_value),
+                    image.as_ref().is_some_and(|it| it.lacks_value),
                     || image,
                 );
             }
@@ -270,10 +271,14 @@ impl Generations {
                 vacant.insert(image);
             }
             btree_map::Entry::Occupied(earlier) => {
-                if let Some(image) = earlier.into_mut() {
-                    *bytes -= image.bytes();
-                    image.shares_value &= keeps_value;
-                    *bytes += image.bytes();
+                if let Some(earlier) = earlier.into_mut()
+                    && earlier.lacks_value
+                    && !keeps_value
+                    && let Some(later) = image()
+                {
+                    *bytes -= earlier.bytes();
+                    earlier.complete(later);
+                    *bytes += earlier.bytes();
                 }
             }
         }
@@ -363,7 +368,22 @@ impl<'a> Changes<'a> {
         let image = self
             .generations()
             .find_map(|one| one.images.get(key.as_bytes()));
-        image.map_or(now, |image| image.as_ref().map(Entry::from))
+        image.map_or(now, |image| self.restore((key, image.as_ref()), now))
+    }
+
+    /// The entry that an image stands for. `now` is the present entry of its key.
+    fn restore(
+        self,
+        (key, image): (&Key, Option<&'a BeforeImage>),
+        now: Option<Entry<'a>>,
+    ) -> Option<Entry<'a>> {
+        let was = Entry::from(image?);
+        if !image?.lacks_value {
+            return Some(was);
+        }
+        let images = self.generations().map(|one| one.images.get(key.as_bytes()));
+        let whole = images.flatten().flatten().find(|it| !it.lacks_value);
+        Some(whole.map(Entry::from).or(now)?.with_deadline(was.deadline))
     }
 
     /// The changed keys of `range`, in byte order or its reverse.
@@ -378,7 +398,7 @@ impl<'a> Changes<'a> {
                 .images
                 .range::<[u8], _>((Included(lower), Included(&upper[..])));
             let images = images.filter(|(key, _)| range.contains(&key.0));
-            let images = images.map(|(key, image)| (&key.0, image.as_ref().map(Entry::from)));
+            let images = images.map(|(key, image)| (&key.0, image.as_ref()));
             in_order(images, reverse)
         };
         let generations = self.generations().take_while(|_| *lower <= *upper);
@@ -402,10 +422,10 @@ impl<'a> Changes<'a> {
                 if unchanged.is_some() {
                     return unchanged;
                 }
-                let (key, image) = images.next()?;
-                let _ = now.next_if(|entry| entry.key == key.as_bytes());
-                if image.is_some() {
-                    return image;
+                let image = images.next()?;
+                let present = now.next_if(|entry| entry.key == image.0.as_bytes());
+                if let Some(entry) = self.restore(image, present) {
+                    return Some(entry);
                 }
             }
         })
@@ -417,7 +437,7 @@ impl<'a> Changes<'a> {
 /// A generation is searched again only after the range has passed its next image. This avoids a search of every
 /// generation for every row.
 pub(crate) struct Seeker<'a> {
-    of: &'a Generations,
+    changes: Changes<'a>,
     reverse: bool,
     /// The next changed key of each generation, with the index of that generation.
     heads: BTreeSet<(&'a Key, usize)>,
@@ -426,7 +446,7 @@ pub(crate) struct Seeker<'a> {
 impl<'a> Seeker<'a> {
     pub(crate) fn new(changes: Changes<'a>, range: &KeyRange, reverse: bool) -> Self {
         let mut seeker = Self {
-            of: changes.of,
+            changes,
             reverse,
             heads: BTreeSet::new(),
         };
@@ -451,11 +471,11 @@ impl<'a> Seeker<'a> {
             if unchanged.is_some() {
                 return unchanged;
             }
-            let (key, entry) = image?;
-            if entry.is_some() {
-                return entry;
+            let (key, _) = image?;
+            let present = now.next_if(|entry| entry.key == key.as_bytes());
+            if let Some(entry) = self.changes.restore(image?, present) {
+                return Some(entry);
             }
-            let _ = now.next_if(|entry| entry.key == key.as_bytes());
             image = self.first_image(&rest.following(key.clone(), reverse));
         }
     }
@@ -465,8 +485,8 @@ impl<'a> Seeker<'a> {
             let (key, index) = *in_order(self.heads.iter(), self.reverse).next()?;
             if rest.contains(key) {
                 let (_, oldest) = *self.heads.range((key, 0)..).next()?;
-                let image = self.of.all[oldest].images.get(key.as_bytes())?;
-                return Some((key, image.as_ref().map(Entry::from)));
+                let image = self.changes.of.all[oldest].images.get(key.as_bytes())?;
+                return Some((key, image.as_ref()));
             }
             self.heads.remove(&(key, index));
             self.find_head(index, rest);
@@ -476,7 +496,7 @@ impl<'a> Seeker<'a> {
     fn find_head(&mut self, index: usize, rest: &KeyRange) {
         let (lower, upper) = outer_bounds(rest);
         if *lower <= *upper {
-            let images = self.of.all[index]
+            let images = self.changes.of.all[index]
                 .images
                 .range::<[u8], _>((Included(lower), Included(&upper[..])));
             let mut keys = in_order(images, self.reverse).map(|(key, _)| &key.0);
@@ -492,7 +512,7 @@ fn merge<'a>(
     reverse: bool,
 ) -> impl Iterator<Item = Image<'a>> {
     // The next image of each source, with the number of that source.
-    let mut heads = BTreeMap::<&Key, (usize, Option<Entry<'a>>)>::new();
+    let mut heads = BTreeMap::<&Key, (usize, Option<&BeforeImage>)>::new();
     let mut without_head: Vec<_> = (0..sources.len()).collect();
     iter::from_fn(move || {
         while let Some(number) = without_head.pop() {

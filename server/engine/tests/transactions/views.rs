@@ -132,6 +132,10 @@ proptest! {
                 }
                 2 if index < rounds.len() => rounds.remove(index).end(&mut world),
                 3 => assert!(world.write(&Mutation::Delete { key })),
+                4..7 if !world.contents.versions_in(&KeyRange::prefix(names[index])).is_empty() => {
+                    let ttl = [None, Some(seconds(60)), Some(seconds(90))][choice];
+                    world.write(&Mutation::SetTtl { key, ttl });
+                }
                 _ => put(&mut world, names[index], 10_000, None),
             }
             prop_assert!(world.shards[0].view_bytes() <= 35_000);
