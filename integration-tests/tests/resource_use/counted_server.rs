@@ -243,9 +243,9 @@ impl CountedServer {
                 response = begun.map(|begun| self.finish(begun, kept));
             });
             drop(others);
-            let is_within = self.check(heap.bytes_max, room + CALL_BYTES, describe)
+            let growth = self.replicate();
+            let is_within = self.check(heap.bytes_max, room + growth + CALL_BYTES, describe)
                 && self.check(waiting.unsigned_abs(), room + WAITING_BYTES, describe);
-            self.replicate();
             let response = response?;
             let is_cut = response.body().len() == CHUNK_BYTES;
             if !is_within || !matches!(response.status().as_u16(), 503 | 507) {
@@ -270,8 +270,10 @@ impl CountedServer {
         self.replicate();
     }
 
-    /// Applies the new entries at the follower. Its leader books the copies of each entry, and its work.
-    fn replicate(&mut self) {
+    /// Applies the new entries at the follower. Its leader books the copies of each entry, and its work. Returns the growth of
+    /// the data, which the server has checked against its headroom instead of booking it.
+    fn replicate(&mut self) -> u64 {
+        let mut growth = 0;
         let entries = std::mem::take(&mut *self.log.0.lock().expect("no panic"));
         let room = Annotation::Room(NodeRoom {
             retained: RetainedRoom::Results,
@@ -281,6 +283,7 @@ impl CountedServer {
         });
         for (shard, command) in entries {
             let shard = &mut self.follower[usize::from(shard.0)];
+            growth += shard.growth(&command);
             let work = match command {
                 // Nobody may refuse it, so it is a step like the server's own work.
                 Command::Finalize(_) => STEP_BYTES - ENTRY_BYTES,
@@ -305,5 +308,6 @@ impl CountedServer {
             };
             self.check(heap.bytes_max, booked + ENTRY_BYTES, describe);
         }
+        growth
     }
 }

@@ -263,10 +263,10 @@ fn work_on_many_keys_fits_below_the_ceiling_until_it_ends() {
     let long: Vec<_> = (0..100)
         .map_while(|_| begin_with(1024, 1024).ok())
         .collect();
-    assert_eq!(long.len(), 2);
+    assert_eq!(long.len(), 1);
     drop(long);
     let mut running: Vec<_> = (0..100).map_while(|_| begin(1024).ok()).collect();
-    assert_eq!(running.len(), 15);
+    assert_eq!(running.len(), 10);
     assert!(begin(20).is_ok() && begin(200).is_err());
     running[0].resize_for_write(0);
     assert!(begin(1024).is_ok());
